@@ -420,3 +420,10 @@ def test_replace_needs_an_id_over_http(http, client, headers):
     items = [{"expr": "x = 1"}, {"id": "a", "expr": "x = 1"}]
     [error] = http.post("/v1/subscriptions?replace=true", json=items, headers=headers).json()["errors"]
     assert "needs an `id`" in error["detail"] and list(stored_in(client)) == ["a"]
+
+
+def test_apply_hands_a_named_queue_to_another_owner(client):
+    for owner in "ann", "bob":
+        rule = {"id": "a", "expr": "x = 1", "owner": owner, "queue": "own"}
+        client.apply("s", [rule], queues={"own": {"owners": [owner]}})
+    assert client.queue_get("own")["owners"] == ["bob"] and client.describe("a")["owner"] == "bob"

@@ -176,7 +176,9 @@ def test_change_files_hold_the_input_rows(found: Any, size: int, tmp_path_factor
             "enabled": True,
             "member": None,
             "clear_when": None,
-            "queue": None,
+            "queue": (),
+            "since": 0,
+            "checksum": 0,
         }
         for number, row in enumerate(by_id, start=1)
     ]

@@ -79,6 +79,20 @@ def test_clear_when_is_read_in_the_dialect_of_its_row(spark, tmp_path):
     assert {name: text for one in stored for name, text in one.items()} == expected
 
 
+@pytest.mark.parametrize(("cell", "empty"), [("'b, a'", "''"), ("array('b', 'a')", "array()")])
+def test_queue_is_carried_into_the_layout(spark, tmp_path, cell, empty):
+    from pubsub_cluster.pipeline.building.job import build
+    from pubsub_cluster.storage.layout_folder import map_changes
+
+    table = spark.sql(
+        f"SELECT *, 'x = 1' expr FROM VALUES ('a', {cell}), ('b', {empty}), ('c', null) t(id, queue)"
+    )
+    made = build(table, tmp_path / "layout")
+    assert [one.queue for one in changes_in(made)] == [("a", "b"), (), ()]
+    stored = [map_changes(made.folder / one.file).details.queues for one in made.changes]
+    assert {name: queues for one in stored for name, queues in one.items()} == {"a": ("a", "b")}
+
+
 def test_a_row_without_an_id_keeps_the_id_of_the_releases(spark):
     from pubsub_cluster.pipeline.rules.sources import _frame_rules
 

@@ -188,7 +188,7 @@ def test_truncated_or_damaged_log_is_refused(tmp_path: Path, where: float) -> No
     path.write_bytes(whole[: int(len(whole) * where)])
     with pytest.raises(StoreError, match=r"malformed|wrong checksum|ends before"):
         list(ChangeLog(tmp_path, "full").replay())
-    at = int(len(whole) * where)
+    at = whole.index(b"x" * 64, int(len(whole) * where))  # not in a page's unused space
     path.write_bytes(whole[:at] + bytes(64) + whole[at + 64 :])
     with pytest.raises(StoreError, match=r"malformed|wrong checksum|ends before"):
         list(ChangeLog(tmp_path, "full").replay())

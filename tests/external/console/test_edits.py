@@ -195,3 +195,22 @@ def test_a_refused_threshold_leaves_its_box(page, visit, expect, screenshot):
     expect(page.get_by_role("alert")).to_be_in_viewport(ratio=0.99)
     expect(page.locator("#multicast_threshold")).to_have_value("")
     screenshot("refused-threshold")
+
+
+def test_edits_keep_the_named_queues_and_the_watched_attributes(page, visit, client, expect):
+    client.queue_put("mail", key="id", watch=["a", "b"])
+    client.subscribe("n = 1", id="routed", queue="mail")
+    visit("Subscriptions")
+    expect(page.get_by_role("table")).to_contain_text("mail")
+    click(page, "routed")
+    page.get_by_label("Expression").fill("n = 2")
+    click(page, "Save")
+    expect(page.get_by_text("Saved routed.")).to_be_visible()
+    assert client.describe("routed")["queue"] == ["mail"]
+    visit("Queues")
+    click(page, "mail")
+    click(page, "Edit")
+    page.get_by_label("Notify of new keys only").check()
+    click(page, "Save")
+    expect(page.get_by_text("Each owner once, of new keys only")).to_be_visible()
+    assert client.queue_get("mail")["watch"] == ["a", "b"]
