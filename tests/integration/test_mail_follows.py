@@ -185,6 +185,16 @@ def test_what_a_pause_leaves_out_counts_as_not_told(site, client):
         assert site.mailed("q") == [(1, "s")] * is_on
 
 
+def test_what_an_edit_leaves_out_does_not_undo_a_later_report(site, client):
+    client.queue_put("q", key="id", cooldown_s=HOUR)
+    for limit in 100, 90:
+        client.subscribe(f"price < {limit}", id="s", replace=True)
+        client.publish({"id": 1, "price": limit - 1})
+    assert [one.event["price"] for one in site.received("q")] == [89]
+    client.publish({"id": 1, "price": 88})
+    assert not site.received("q")
+
+
 def test_only_another_meaning_is_an_edit(site, client):
     client.queue_put("q", key="id")
     same = ["n > 105 AND k = 1", "k=1 AND n>105.0", (attr("n") > 105) & (attr("k") == 1)]

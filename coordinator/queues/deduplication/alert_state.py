@@ -478,7 +478,9 @@ class AlertState:
 
     # ---- digests -------------------------------------------------------------------------------
 
-    def forget(self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int]) -> Steps[None]:
+    def forget(
+        self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int], renewed: U8
+    ) -> Steps[None]:
         """Reset the alerts of subscriptions that a lease has left out (`StaleAlerts`); raises `StoreError`.
 
         It must run in the tenant's delivery task queue.
@@ -486,16 +488,22 @@ class AlertState:
         yield self.staged_have_ended(queue.tenant)
         for source in self.policies.sources.get(queue.tenant, ()):
             if queue.number in source.queues:
-                trim = partial(self._trim_stale, queue, source.salted(keys), sequences, handles)
+                trim = partial(self._trim_stale, queue, source.salted(keys), sequences, handles, renewed)
                 yield from self.table.visit(distinct(source.salted(keys)), trim)
 
     def _trim_stale(
-        self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int], page: Page
+        self,
+        queue: Queue,
+        keys: U8,
+        sequences: Sequence[int],
+        handles: Sequence[int],
+        renewed: U8,
+        page: Page,
     ) -> Steps[None]:
         if queue.is_keyed_digest:
             stale = StaleAlerts(queue.number, sequences, handles)
         else:
-            stale = StaleAlerts.by_row(queue.number, page, keys, handles)
+            stale = StaleAlerts.by_row(queue.number, page, keys, handles, renewed)
         return self.table.trim(page, stale.is_needed, stale.revised)
 
     def precede_backlog(self, queues: U4, sequences: I8) -> Mask:
