@@ -91,11 +91,11 @@ def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
             matched = {
                 id: one.version for id, one in rules.items() if one.enabled and event.get("v", 0) > one.above
             }
-            ended = {id for id, one in rules.items() if one.ends(event)}
+            missed = {id: one for id, one in rules.items() if event.get("v", 0) <= one.above}
+            ended = {id for id, one in missed.items() if one.ends(event)}
             if model.replaces:  # a digest has no gaps
-                ended |= {id for id, one in rules.items() if one.below is None}
-            paused = {id for id, one in rules.items() if not one.enabled}
-            model.take(event, matched, now_s, ended.__contains__, paused)
+                ended |= {id for id, one in missed.items() if one.below is None}
+            model.take(event, matched, now_s, ended.__contains__)
         pending = client.publish_soon(events, at=now_s * 10**6)
         if kills:  # the client resends it, whether or not it was stored
             for _ in range(draw.choice([0, 1, 20])):
@@ -168,7 +168,7 @@ def test_one_event_clears_one_rule_and_matches_another(client):
 
 
 @pytest.mark.parametrize("how", ["expiry", "pause", "owners"])
-def test_a_rule_that_cannot_match_is_not_cleared(client, how):
+def test_a_rule_that_cannot_match_is_cleared_only_by_a_recovery(client, how):
     client.subscribe("v > 8", id="a")
     client.publish({"k": 1, "v": 9})
     client.update("a", enabled=how != "pause", valid_until="2020-01-01" if how == "expiry" else None)
@@ -177,7 +177,7 @@ def test_a_rule_that_cannot_match_is_not_cleared(client, how):
     client.update("a", enabled=True, valid_until=None)
     client.queue_put("q", key="k", notify_cleared=True, owners=["default"])
     client.publish({"k": 1, "v": 2})
-    assert told(client) == [("matched", "a", 9), ("cleared", "a", 2)]
+    assert told(client) == [("matched", "a", 9), ("cleared", "a", 1)]
 
 
 @pytest.mark.long
@@ -194,7 +194,9 @@ def test_a_recovery_while_a_rule_is_off_does_not_hide_the_next_failure(client, c
     client.update("a", enabled=True, valid_until=None)
     put_whole(client, "q", key="k", notify_cleared=True)
     client.publish([{"k": k, "v": 100 + k} for k in (1, 7, 25)] * 2)
-    assert [v for *_, v in told(client)] == [9, 9, 9, 101] + [107] * (clear_when != "v < 6")
+    assert [v for *_, v in told(client)] == (
+        [9, 9, 9, 1, 101] if clear_when == "v < 6" else [9, 9, 9, 1, 7, 101, 107]
+    )
     assert len(list(client.queue_active("q"))) == 3
 
 
@@ -223,16 +225,21 @@ def test_any_event_is_a_recovery_for_a_key_with_too_many_paused_rules(client, cl
     assert [one.event["k"] for one in drain(client, "q")] == [1, 2, 2]
 
 
-def test_a_digest_lists_every_change_but_not_of_removed_rules(client):
+def test_a_digest_lists_every_change_even_of_removed_rules(client, cluster):
     client.queue_put("q", key="k", notify_cleared=True, digest_s=1e-6)
     client.subscribe_many({"id": id, "expr": "v > 8"} for id in "ab")
     for v in (9, 1, 10):
         client.publish({"k": 1, "v": v})
     client.unsubscribe("b")
+    cluster.advance(1)
     client.update("a", "v > 20")
     client.publish({"k": 1, "v": 11})
-    assert told(client) == [
-        (state, "a", v) for state, v in zip(["matched", "cleared"] * 2, (9, 1, 10, 11), strict=True)
+    assert [(one.state, *one.ids, one.event.get("v")) for one in drain(client, "q")] == [
+        ("matched", "a", "b", 9),
+        ("cleared", "a", "b", 1),
+        ("matched", "a", "b", 10),
+        ("cleared", "b", None),
+        ("cleared", "a", 11),
     ]
 
 

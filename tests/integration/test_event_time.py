@@ -158,17 +158,16 @@ def test_pending_alarms_and_cooldowns_expire(rooms):
         assert rooms.client.queue_get("q")["remembered"] == count
 
 
-def test_a_restarted_clock_is_followed_after_its_ttl_or_shown_in_the_verdict(rooms):
+def test_a_restarted_clock_is_followed_after_its_ttl_or_an_hour(rooms):
     def restarted(minute):
         return rooms.told((f"1970-01-01T{minute // 60:02}:{minute % 60:02}", minute), after_s=1_200)
 
-    rooms.client.queue_put("stuck", **ORDERED)
+    rooms.client.queue_put("plain", **ORDERED)
     rooms.client.queue_put("q", **TIMED, hold_s=1_200, order_ttl_s=HOUR - 1)
     assert rooms.told(("2023-01-01", 9)) + restarted(20) + restarted(40) + restarted(60) == []
     assert not rooms.has_problem("are late")
-    assert restarted(80) == [80] and rooms.has_problem("of 1 queue are late")
-    rooms.told(("2023-01-02", 9), after_s=HOUR)
-    assert not rooms.has_problem("are late")
+    assert restarted(80) == [80] and not rooms.has_problem("are late")
+    assert rooms.client.queue_get("plain")["late"] == 3
 
 
 def test_combinations_without_a_meaning_are_refused(rooms):

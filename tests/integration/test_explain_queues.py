@@ -33,6 +33,7 @@ def cluster():
         for name, owner in {"ann": "daily/7", "bob": "instant/8", "eve": "dayly/9"}.items():
             client.subscribe("pay > 50", id=name, owner=owner)
         client.publish(EVENT)
+        client.queue_ack("own", client.queue_receive("own"))
         yield started
 
 

@@ -46,7 +46,7 @@ def told(cluster, client):
 @pytest.mark.parametrize("more", [{}, {"digest_s": 0.01}, {"digest_s": 0.01, "cooldown_s": 0.5}])
 def test_a_history_equals_a_set_of_told_pairs(cluster, client, more):
     draw, limits, paused = random.Random(len(more)), {}, set()
-    waiting, told = {}, set()  # prices by rule and key
+    waiting, told = {}, set()  # events by rule and key
     client.queue_put("q", **ONCE, **more)
     client.unsubscribe("cheap")
     for step in range(120):
@@ -59,13 +59,17 @@ def test_a_history_equals_a_set_of_told_pairs(cluster, client, more):
         elif choice < 0.8:
             events = [{"id": step // 8 + draw.randrange(4), "price": draw.randrange(9)} for _ in range(3)]
             client.publish(events)
+            for name, other in ("ab", "ba") if more else ():  # a paused rule lets go of what it shares
+                for key in {one["id"] for one in events} if name in paused and other not in paused else ():
+                    if waiting.get((name, key)) is waiting.get((other, key), False):
+                        del waiting[name, key]
             for event in events:
                 for name, limit in limits.items():
                     pair = name, event["id"]
-                    if more:
+                    if more and not (name in paused and event["price"] < limit):
                         waiting.pop(pair, None)
                     if pair not in told and name not in paused and event["price"] < limit:
-                        waiting.setdefault(pair, event["price"])
+                        waiting.setdefault(pair, event)
         elif choice < 0.82:
             cluster.advance(1)
             cluster.crash()
@@ -73,9 +77,9 @@ def test_a_history_equals_a_set_of_told_pairs(cluster, client, more):
         else:
             cluster.advance(0.3)
             due = {
-                (name, key): price
-                for (name, key), price in waiting.items()
-                if not more or (price < limits[name] and name not in paused)
+                (name, key): event["price"]
+                for (name, key), event in waiting.items()
+                if event["price"] < limits[name] and name not in paused
             }
             found = [
                 ((id, one.event["id"]), one.event["price"]) for one in drain(client, "q") for id in one.ids

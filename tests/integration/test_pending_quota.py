@@ -50,7 +50,7 @@ def test_an_alarm_beyond_the_quota_is_reported_at_once_and_then_remembered(clust
     cluster.advance(2)
     assert "before their time" in str(health(cluster.client().status()).problems)
     assert cluster.client().quota("shop")["usage"]["pending_bytes"] == figures["pending_bytes"]
-    shop.publish([*unpaid([3]), {"order": 4}, {"order": 0}, *unpaid([6])])
+    shop.publish([*unpaid([3]), {"order": 4, "paid": True}, {"order": 0, "paid": True}, *unpaid([6])])
     assert told(shop) == [(4, "cleared")]
     cluster.advance(601)
     assert sorted(told(shop)) == [(one, "matched") for one in (1, 2, 5, 6)]

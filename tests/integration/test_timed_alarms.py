@@ -199,7 +199,7 @@ def test_a_timer_waits_for_an_end_that_was_accepted_in_time(cluster, client):
         (lambda client: client.unsubscribe("warm"), []),
         (lambda client: put(client), [10]),
         (lambda client: put(client, hold_s=60, key_ttl_s=1), [10]),
-        (lambda client: put(client, hold_s=60, owners=["bob"]), []),
+        (lambda client: put(client, hold_s=60, owners=["bob"]), [10]),
         (lambda client: put(client, hold_s=60, key="other"), []),
         (lambda client: put_whole(client, "q", cooldown_s=5), []),
         (lambda client: put_whole(client, "q"), []),
@@ -318,7 +318,7 @@ def test_newest_values_expire_and_free_their_space(cluster, client):
         cluster.advance(1_000 if count else 86_400)
         assert sql(cluster, "SELECT count(*) FROM newest UNION ALL SELECT count(*) FROM newest_journal") == [
             (count,),
-            (0,),
+            (0 if count else 1,),  # the late event may have begun a new clock
         ]
         read(client, 12, t=4)
         assert told(client) == expected
