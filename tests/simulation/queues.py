@@ -138,6 +138,9 @@ class QueueLedger:
         """Check the kept events that enter a digest, in place of notifications that an edit has taken out."""
         notifications = []
         for sequence, row in rows.items():
+            if row.is_cleared:
+                notifications.append(self._removal(sequence, row))
+                continue
             since_s = math.inf
             for handle in row.handles:
                 key = row.event["room"], handle
@@ -155,6 +158,17 @@ class QueueLedger:
                 Notification(sequence, row.owner, row.handles, row.event, False, row.version, *times, None)
             )
         self._store(notifications)
+
+    def _removal(self, sequence, row):
+        """Check the clearing of removed rules' alarms."""
+        version, now_s = self._catalogue.version, self._history.now.at_s
+        for handle in row.handles:
+            alerts = self.model.alerts[key := (row.event["room"], handle)]
+            is_open = any(one.state == "reported" for one in alerts)
+            require(is_open and handle not in self._catalogue.at[version], "a removal clears once", self, row)
+            self.model.alerts[key] = {Alert()}
+        times = self._history.span_since(now_s), now_s, now_s
+        return Notification(sequence, row.owner, row.handles, row.event, True, version, *times, None)
 
     @property
     def may_bring_kept_events(self):
@@ -230,7 +244,7 @@ class QueueLedger:
         may_lack = self._is_retested
         has_rules = set(item.handles) <= set(one.handles) if may_lack else item.handles == one.handles
         require(is_same and has_rules, "notifications arrive as stored", self, item, one)
-        if item.expr is not None:
+        if item.expr is not None and "n" in one.event:  # a removed rule has none
             rules = self._catalogue.at[one.version]
             wanted = [rules[handle].expression.decode().strip('"') for handle in item.handles]
             require(item.expr == wanted, "expressions are those of the match", self, item, wanted)
@@ -296,14 +310,14 @@ class QueueLedger:
         """Check that the coordinator has settled nothing that is still owed."""
         for sequence in list(filter(is_settled, self._unaccounted)):
             one = self._unaccounted.pop(sequence)
-            is_lost = self._is_owed(one) and not one.may_be_dropped
+            is_lost = self.is_owed(one) and not one.may_be_dropped
             require(not is_lost, "a report is delivered, dropped for a cause, or unsettled", self, one)
 
     def missing(self):
         """Return the notifications that a consumer has still to get."""
-        return list(filter(self._is_owed, self.stored.values()))
+        return list(filter(self.is_owed, self.stored.values()))
 
-    def _is_owed(self, one):
+    def is_owed(self, one):
         owed = set(one.handles) - one.received - one.let_go
         return not (one.is_deleted or all(self._is_left_out(one, handle) for handle in owed))
 

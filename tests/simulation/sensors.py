@@ -119,8 +119,10 @@ class Sensors(User):
     def _on_commit(self, batch_id, rows_by_queue):
         readings, sent_s = self._batches.get(batch_id, ((), None))
         in_time = []
+        newer = []  # only these are signs of life
         for reading in sorted(readings, key=lambda one: one["n"]):
             if reading["n"] >= self._newest.get(reading["room"], -1):
+                newer += [reading] * (reading["n"] != self._newest.get(reading["room"]))
                 self._newest[reading["room"]] = reading["n"]
                 in_time.append(reading)
         for queue in self._timed:
@@ -132,7 +134,7 @@ class Sensors(User):
                 self.oracle.seen["silence" if queue in self._silent else "timer"] += len(messages)
                 queue.count_timers(messages)
             else:
-                queue.count(in_time, sent_s, messages)
+                queue.count(newer if queue in self._silent else in_time, sent_s, messages)
 
     async def check(self):
         await pause(SETTLED_S)
