@@ -313,7 +313,9 @@ class PublishedConditions(msgspec.Struct):
         return np.concatenate(answers)
 
     def _blame(self, error: PubSubError, condition: bytes) -> None:
-        catalogue, row = self.catalogue, self.rows[condition]
+        if (row := self.rows.get(condition)) is None:
+            return
+        catalogue = self.catalogue
         name = unqualified(catalogue.subscription_id(row))
         owner = unqualified(catalogue.owner_name(catalogue.columns.owner.item(row)))
         error.remedy = f"It was testing that of subscription {name!r}. {error.remedy}"

@@ -34,6 +34,7 @@ TAKING_MAX, NOT_TAKING_MAX = 100, 10
 SEARCHED_MAX = 10_000  # for the latter, among a tenant's queues and receivers
 NO_QUEUES: Explained = {"queues": None, "queues_omitted": 0}
 _DATES_US = range(-(10**16), 10**17)  # within what `datetime` can hold
+_MAY_WAIT = "new", "already_reported", "cooldown", "not_taken"  # the last one after a move
 _TEXTS = {
     ("not_taken", None): "not taken: the queue is for other owners, or the subscription names another",
     ("paused", None): "nothing, as the subscription is paused or outside its validity",
@@ -95,14 +96,15 @@ def explain(
     verdicts |= {one.number: Verdict("new" if subject.is_match else "no_match") for one in taking}
     if filtering := [one for one in taking if one.filters]:
         takers = durable.recorder.intake.takers(matched, filters=True)
-        verdicts |= yield from rehearse(durable.alert_state, matched, takers, subject, filtering, now)
+        left = [one for one in others if one.filters]
+        verdicts |= yield from rehearse(durable.alert_state, matched, takers, subject, filtering, left, now)
     outcomes = []
     for queue in (*taking, *others):
         if queue in queues:  # unless it was deleted meanwhile
             verdict = verdicts[queue.number]
             if verdict.outcome == "no_match" and holds:
                 verdict = Verdict("paused")
-            elif verdict.outcome in ("new", "already_reported", "cooldown") and queue.defined.settings.key:
+            elif verdict.outcome in _MAY_WAIT and queue.defined.settings.key and queue.waiting_count:
                 verdict = yield from _with_delivery(durable, queue, matched, row, verdict, now)
             verdict = yield from _with_digest(durable, queue, owner, verdict, now)
             outcomes.append(_outcome(queue, verdict))

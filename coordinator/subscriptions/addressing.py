@@ -16,7 +16,7 @@ from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.language.compiler.vocabulary import unnumbered
-from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.language.subscription import Form, owned_form
 from pubsub_cluster.protocol.queues import QueueSettings
 from pubsub_cluster.registry.registry import Registry
@@ -123,4 +123,19 @@ def _meaning(form: NormalForm) -> object:
     """Return what is equal for all spellings of a rule, also if they order its conditions differently."""
     if form.clauses is None:
         return form
-    return {frozenset((form.predicates[one >> 1], one & 1) for one in clause) for clause in form.clauses}
+    return {
+        frozenset((_in_lower_case(form.predicates[one >> 1]), one & 1) for one in clause)
+        for clause in form.clauses
+    }
+
+
+def _in_lower_case(predicate: Predicate) -> Predicate:
+    """A search keeps its words as they were typed."""
+    if not (predicate.ignore_case and predicate.text_operator == "matches words"):
+        return predicate
+    lowered = [
+        (kind, text.decode().lower().encode())
+        for kind, text in predicate.constants
+        if isinstance(text, bytes)
+    ]
+    return predicate._replace(constants=tuple(lowered))

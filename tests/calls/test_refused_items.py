@@ -45,11 +45,10 @@ def failures(results):
     return [isinstance(one, PubSubError) for one in results]
 
 
-@pytest.mark.parametrize("replace", [False, True])
-def test_an_item_may_be_an_expression(own, replace):
+def test_an_item_may_be_an_expression(own):
     atom = {"attr": "p", "op": ">", "value": 1}
     items = ["p > 1", attr("p") > 1, atom, {"and": [atom]}, {"dialect": "sql", "filter": "p > 1"}]
-    made = own.subscribe_many([*items, {"expr": atom}], replace=replace)
+    made = own.subscribe_many([*items, {"expr": atom}])
     assert [own.explain(one.id, {"p": 2}).matches for one in made] == [True] * 6
 
 

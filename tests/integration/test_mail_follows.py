@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from pubsub_cluster import CallerError, attr
+from pubsub_cluster import CallerError, attr, search
 from pubsub_cluster.coordinator.queues.deduplication import planning
 from pubsub_cluster.coordinator.queues.deduplication.sweep import Sweep
 from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
@@ -121,6 +121,36 @@ def test_a_change_of_owners_is_a_move(site, client):
     assert site.mailed("daily") == [(3, "s")]
 
 
+def test_a_silent_device_is_reported_and_cleared_where_it_was_last_heard(site, client):
+    for name in "qr":
+        client.queue_put(name, key="id", silence_s=100, notify_cleared=True)
+    client.subscribe("n > 0", id="s", queue="q")
+    client.publish([{"id": 1, "n": 1}, {"id": 2, "n": 1}])
+    client.update("s", queue="r")
+    client.publish([{"id": 1, "n": 0}, {"id": 2, "n": 1}])
+    site.wait(200)
+    assert (site.mailed("q"), site.mailed("r")) == ([(1, "s")], [(2, "s")])
+    client.publish({"id": 1, "n": 1})
+    assert (site.states("q"), site.states("r")) == (["cleared"], [])
+
+
+def test_a_queue_remembers_whom_it_has_told_after_a_move(site, client):
+    for name in "qr":
+        client.queue_put(name, key="id", notify_new=True, digest_s=100)
+    for name, limit in ("a", 10), ("b", 5):
+        client.subscribe(f"price < {limit}", id=name, owner="ann", queue="q")
+    client.publish(event := {"id": 1, "price": 5})
+    client.update("a", queue="r")
+    assert client.explain("a", event).queues["q"].waits_for == "delivery"
+    site.wait(200)
+    assert site.mailed("q") == [(1, "a")]
+    assert client.explain("a", event).queues["r"].outcome == "already_reported"
+    for price in 5, 4:
+        client.publish({"id": 1, "price": price})
+    site.wait(200)
+    assert site.mailed("q") == site.mailed("r") == []
+
+
 def test_matches_that_reach_nobody_are_an_incident(site, client):
     client.queue_put("daily", owner_prefix="daily/", key="id")
     client.subscribe("n > 0", owner="ann")
@@ -205,6 +235,14 @@ def test_only_another_meaning_is_an_edit(site, client):
         site.client.publish({"id": 1, "n": 200, "k": 1})
         counts.append(len(site.received("q")))
     assert counts == [1, 0, 0, 1]
+
+
+def test_other_capitals_in_a_search_are_no_edit(site, client):
+    client.queue_put("q", key="id")
+    for words in "road велосипед", "Road Велосипед":
+        client.subscribe(search(words, fields=["title"]), id="s", replace=True)
+        client.publish({"id": 1, "title": "Road велосипед"})
+    assert site.mailed("q") == [(1, "s")]
 
 
 @pytest.mark.usefixtures("_any_batch")

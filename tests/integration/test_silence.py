@@ -167,14 +167,11 @@ def test_a_crash_right_after_a_change_of_the_pause_loses_no_alarm(fleet, lost):
     assert fleet.told(39) == [] and fleet.told(1) == ["a"]
 
 
-@pytest.mark.parametrize("how", ["expiry", "owners"])
-def test_a_rule_that_was_off_waits_again(fleet, how):
+def test_a_rule_that_had_expired_waits_again(fleet):
     fleet.told(a=1, b=1)
-    fleet.client.update("alive", valid_until="2020-01-01" if how == "expiry" else None)
-    put_whole(fleet.client, "q", **SILENT, owners=["bob" if how == "owners" else "ann"])
+    fleet.client.update("alive", valid_until="2020-01-01")
     assert fleet.told(100, b=1) + fleet.told(99) == []
     fleet.client.update("alive", valid_until=None)
-    put_whole(fleet.client, "q", **SILENT)
     assert fleet.told(1) + fleet.told(50, b=1) == [] and fleet.told(50) == ["a"]
 
 

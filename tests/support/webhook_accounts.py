@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from types import SimpleNamespace
 
 import orjson
 
@@ -24,6 +25,7 @@ class Running:
         self.outbox, self.accounts, self._replies = outbox, Accounts(data_dir), []
         feed = WebhookFeed(outbox.service.outbox.queues, lambda *_: None)
         self.handler = queues.QueueHandler(
+            addressing=SimpleNamespace(check_change=lambda *_: None, coming={}),
             durable=outbox.service,
             feed=feed,
             accounts=WebhookAccounts(self.accounts, outbox.service, feed),

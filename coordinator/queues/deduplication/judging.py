@@ -10,6 +10,7 @@ import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import compress
 from typing import NamedTuple
 
 import numpy as np
@@ -29,14 +30,15 @@ from pubsub_cluster.coordinator.queues.deduplication.notes import NoteSource, ad
 from pubsub_cluster.coordinator.queues.deduplication.novelty import counting_matches
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.queue_policies import QueuePolicies
-from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW, Endings
+from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW, Endings
 from pubsub_cluster.coordinator.queues.routing.intake import Reports
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.gaps import DERIVED
+from pubsub_cluster.storage.change_groups import RECOVERY_SEPARATOR
 
 STEP_ALERTS = 2_048  # with more, other tenants get a turn between the stages
-ANY_EVENT = b'"TRUE"'
+ANY_EVENT, NO_EVENT = b'"TRUE"', b'"FALSE"'
 
 
 class Screened(NamedTuple):
@@ -200,8 +202,23 @@ class Judge(NamedTuple):
             if rule != questions[at].history.rule:
                 questions[at].answer_edited()
         if len(active) < len(questions):
-            paused = [questions[at] for at in (~is_active).nonzero()[0].tolist()]
+            has_moved = (
+                ~is_active & (rows != NO_ROW) & self.policies.column("listens")[self.policies.slots(queues)]
+            )
+            yield from self._answer_moved(list(compress(questions, has_moved)), handles[has_moved], events)
+            paused = list(compress(questions, ~(is_active | has_moved)))
             yield from self._answer_paused(self._unshared(paused, copies), events)
+
+    def _answer_moved(self, questions: list[Question], handles: U4, events: I8) -> Steps[None]:
+        """A queue with `silence_s` watches a moved subscription's key until it is heard from, or retired."""
+        if not questions:
+            return
+        conditions = yield from self.endings.conditions.recoveries(handles, NO_EVENT)
+        pairs = zip(questions, conditions, strict=True)
+        tests = [(one, part) for one, both in pairs if both for part in both.split(RECOVERY_SEPARATOR)]
+        offsets = yield from self.endings.first_satisfying(tests, events)
+        for (question, _), *own in zip(tests[::2], offsets[::2], offsets[1::2], strict=True):
+            question.answer_clear_when(min([one for one in own if one >= 0], default=NEVER))
 
     def _unshared(self, questions: list[Question], copies: Copies) -> list[Question]:
         """Leave out the paused alerts that share a digest's notification with an active one.

@@ -95,7 +95,9 @@ def find_moves(batch: Batch, rows: I4, takers: Takers, policies: QueuePolicies) 
             taken = [one for one in alike if queue[one] == queue[alike[0]]]
             counts[taken], queue[taken] = True, alerts.queue[at]
     inherited, numbers = np.array(heirs, np.int64).reshape(-1, 2).T
-    kept, copies = np.setdiff1d(np.arange(known.size), inherited), known.take(inherited)
+    # With `notify_new`, the old queue must still know that it has told the owner.
+    gone = inherited[~policies.column("notifies_new")[policies.slots(known.queue[inherited])]]
+    kept, copies = np.setdiff1d(np.arange(known.size), gone), known.take(inherited)
     copies = copies._replace(queue=numbers.astype(np.uint32), sequence=0 * copies.sequence)
     states = np.append(batch.notification_states[kept], copies.sequence)
     batch = batch._replace(known=joined([known.take(kept), copies]), notification_states=states)

@@ -72,18 +72,25 @@ def rehearse(
     takers: Takers,
     subject: Subject,
     queues: Sequence[Queue],
+    others: Sequence[Queue],
     now: Now,
 ) -> Steps[dict[int, Verdict]]:
-    """Return the verdict of each of some queues that deduplicate, by number; raises `StoreError`."""
-    policies = QueuePolicies(queues, alert_state.table.totals())
+    """Return the verdict of each of some queues that deduplicate, by number; raises `StoreError`.
+
+    They may inherit from the `others`, which do not take the subscription.
+    """
+    taking, policies = (
+        {one.number for one in queues},
+        QueuePolicies([*queues, *others], alert_state.table.totals()),
+    )
     judge = yield from alert_state.judge_with(policies, now, matched, takers, {})
     judge = judge._replace(on_unheard=lambda *_: None)
     rule = judge.identities(np.array([subject.row], np.int32))
     late = {number for order, _ in judge.lateness.late for number in order.queues}
-    verdicts = dict.fromkeys(late, Verdict("late"))
+    verdicts = dict.fromkeys(late & taking, Verdict("late"))
     for source in policies.sources[judge.tenant]:
         keys = yield from alert_state.keys_by(source, matched)
-        numbers = np.array([one for one in source.queues if one not in late], np.uint32)
+        numbers = np.array([one for one in source.queues if one in taking and one not in late], np.uint32)
         stored_under = own_keys(rule.repeat(len(numbers)), numbers) if keys[0] == NO_KEY else keys
         known = yield from _alerts_of(alert_state, judge, distinct(stored_under), rule)
         for number in numbers[:, None]:

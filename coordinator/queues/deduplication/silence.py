@@ -157,7 +157,7 @@ class Silence:
             policy = policies.of(queue)
             silence_us = policy.hold_us
             heard, is_paused = decode_heard(due.note[at]), self._is_paused(handle)
-            # Nothing says when a rule's validity or a queue's owners changed, so the wait then begins again.
+            # Nothing says when a rule's validity changed, so the wait then begins again.
             is_off = not (is_active[at] or is_paused)
             left_us, certain = silence_us, _Counted(0, now.running_us)
             if not (is_off or heard.was_off):

@@ -268,10 +268,6 @@ class Timers:
         for index, (number, note) in enumerate(zip(pending.queue.tolist(), notes, strict=True)):
             if number not in definitions or definitions[number].key_changes != note.key_changes:
                 is_current[index], rows[index] = False, NO_ROW
-        # Other timers fire where they began, even if their subscriptions have moved.
-        live = ((rows != NO_ROW) & (pending.alarm == Alarm.LISTENING)).nonzero()[0]
-        takers = self.intake.takers(matched, filters=True)
-        rows[live[~takers.takes(pending.queue[live], rows[live])]] = NO_ROW
         return is_current, rows
 
     def _follow_edits(
