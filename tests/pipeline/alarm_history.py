@@ -61,6 +61,7 @@ class History:
                 (one.event["event_id"], name, one.owner, one.state or "matched")
                 for one in items
                 for name in one.ids
+                if "event_id" in one.event  # a stream does not clear the alarms of a removed rule
             ]
             self.client.queue_ack(QUEUE, items)
         self.told.sort()

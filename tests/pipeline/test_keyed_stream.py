@@ -147,7 +147,7 @@ def test_a_recovery_while_a_rule_is_off_does_not_hide_the_next_failure(spark, of
     for n, (changes, celsius) in enumerate([({}, 9), (off, 5), ({}, 9)]):
         events = readings(celsius, first=2 * n) + readings(9, first=2 * n + 1, room=2)
         tasks.run(layers_of(open_rules([rule | changes], spark)), events, 20_000 * DAY_US)
-    assert sorted(row["event_id"] for row in tasks.rows) == [0, 1, 4]
+    assert sorted(row["event_id"] for row in tasks.rows) == [0, 1, 2, 4]
 
 
 def arrive(folder, name, events):

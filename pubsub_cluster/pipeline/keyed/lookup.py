@@ -12,7 +12,6 @@ import pyarrow as pa
 
 from pubsub_cluster.alerts.columns import Mask, handle_of
 from pubsub_cluster.alerts.history import Question, answer_paused
-from pubsub_cluster.alerts.transitions import Now
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.events import FlatEvent
@@ -103,7 +102,7 @@ class Lookup:
             if len(own := chosen[(rules.part[chosen] == number) & rules.is_active[chosen]])
         )
 
-    def answer(self, questions: list[Question], rules: Found, values: Values, now: Now) -> None:
+    def answer(self, questions: list[Question], rules: Found, values: Values) -> None:
         """Answer the questions of a decision, whose handles are indices into `rules`."""
         offsets: dict[tuple[bytes, int, int, int], int] = {}
 
@@ -119,11 +118,16 @@ class Lookup:
         # Unless the first miss of a run has a gap, it ends the match, and the others need not be decoded.
         misses = sorted({one.key_events[one.start] for one in questions})
         with_gaps = self.may_have_gaps(rules, asked[rules.status[asked] == UNCONDITIONAL], values, misses)
+        # In a backtest, an event after a rule's validity has no match even if it satisfies the rule.
+        has_windows = [self._at_us is None and part.counts.windows > 0 for part in self.engine.parts]
         paused = []
         for question in sorted(questions, key=lambda one: one.key_events[one.start]):  # to decode events once
             part = rules.part.item(rule := handle_of(question.history.rule))
             if not rules.is_active[rule]:
                 paused.append(question)
+            elif has_windows[part] and question.history.policy.notifies_cleared and rules.recovery[rule] >= 0:
+                recovery = self._directories[part].condition(rules.recovery.item(rule))
+                question.answer_clear_when(first_satisfying(question, recovery))
             elif (number := rules.status.item(rule)) >= 0:
                 question.answer_clear_when(
                     first_satisfying(question, self._directories[part].condition(number))

@@ -24,7 +24,7 @@ from pubsub_cluster.pipeline.keyed.ordering import in_order
 from pubsub_cluster.pipeline.keyed.pieces import Group
 from pubsub_cluster.pipeline.keyed.records import RECORD
 from pubsub_cluster.pipeline.keyed.task import Decider
-from pubsub_cluster.pipeline.matching.engine import BatchMatches, engine_of
+from pubsub_cluster.pipeline.matching.engine import engine_of
 from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.reporting import Reporter
 
@@ -58,9 +58,3 @@ class Replayer(Decider):
     def _times_us(self, events: pa.RecordBatch, figures: Counter[str]) -> I8:
         times_us = self.clock.times_us(events[SCALE].to_numpy().view(np.uint64), events[TIME_RANK].to_numpy())
         return np.where(times_us == NO_RANK, self.clock.at_us, times_us)
-
-    def _told(self, events: pa.RecordBatch, sequences: I8, state: str, found: BatchMatches) -> pa.RecordBatch:
-        """An expired rule clears nothing. It never becomes valid again, so its alerts no longer matter."""
-        if state == "cleared":
-            found = self.clock.within_windows(self._lookup.engine, found, self._times_us(events, Counter()))
-        return super()._told(events, sequences, state, found)

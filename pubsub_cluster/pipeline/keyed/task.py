@@ -197,7 +197,7 @@ class Decider:
         )
         copies = Copies(batch)
         histories, questions = histories_of(copies.models)
-        lookup.answer(questions, rules, values, self._now)
+        lookup.answer(questions, rules, values)
         if expiries is not None:
             add_expiries(histories, keys, expiries)
         decision = copies.expand(decide(copies.models, histories))
