@@ -15,8 +15,8 @@ from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
+from pubsub_cluster.language.compiler.meaning import meaning_of
 from pubsub_cluster.language.compiler.vocabulary import unnumbered
-from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.language.subscription import Form, owned_form
 from pubsub_cluster.protocol.queues import QueueSettings
 from pubsub_cluster.registry.registry import Registry
@@ -99,7 +99,7 @@ class Addressing:
                 expression = registry.expression_of(rows.item()) if staged is None else staged.expression
                 stored = registry.staging.expressions.stored_form_of(expression or b"")
                 before = unnumbered(owned_form(stored, change.owner))
-            if _meaning(before) != _meaning(unnumbered(owned_form(form, change.owner))):
+            if meaning_of(before) != meaning_of(unnumbered(owned_form(form, change.owner))):
                 return change
             if staged is None:
                 summaries = registry.summaries()
@@ -117,25 +117,3 @@ def _accepted(settings: QueueSettings | None, owners: set[str]) -> bool:
     if settings is None or settings.owners is not None:
         return owners.issubset(settings.owners or () if settings else ())
     return all(one.startswith(settings.owner_prefix or "") for one in owners)
-
-
-def _meaning(form: NormalForm) -> object:
-    """Return what is equal for all spellings of a rule, also if they order its conditions differently."""
-    if form.clauses is None:
-        return form
-    return {
-        frozenset((_in_lower_case(form.predicates[one >> 1]), one & 1) for one in clause)
-        for clause in form.clauses
-    }
-
-
-def _in_lower_case(predicate: Predicate) -> Predicate:
-    """A search keeps its words as they were typed."""
-    if not (predicate.ignore_case and predicate.text_operator == "matches words"):
-        return predicate
-    lowered = [
-        (kind, text.decode().lower().encode())
-        for kind, text in predicate.constants
-        if isinstance(text, bytes)
-    ]
-    return predicate._replace(constants=tuple(lowered))

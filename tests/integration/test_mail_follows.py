@@ -151,6 +151,17 @@ def test_a_queue_remembers_whom_it_has_told_after_a_move(site, client):
     assert site.mailed("q") == site.mailed("r") == []
 
 
+@pytest.mark.parametrize("renamed", ["q", "r"])
+def test_a_move_inherits_after_a_queue_has_changed_its_key(site, client, renamed):
+    for name in "qr":
+        for key in ["other", "id"] if name == renamed else ["id"]:
+            client.queue_put(name, key=key, notify_once=True)
+    for name in "qr":
+        client.subscribe("n > 0", id="s", queue=name, replace=True)
+        client.publish({"id": 1, "n": 1})
+        assert site.mailed(name) == [(1, "s")] * (name == "q")
+
+
 def test_matches_that_reach_nobody_are_an_incident(site, client):
     client.queue_put("daily", owner_prefix="daily/", key="id")
     client.subscribe("n > 0", owner="ann")

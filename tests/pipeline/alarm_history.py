@@ -18,7 +18,7 @@ def random_rule(rng, name):
 
 
 class History:
-    """`told` has the event id, the rule's id and owner, and the state of each notification."""
+    """`told` has the event id, the rule's id and owner, and the state of each message; -1 for no event."""
 
     def __init__(self, client, rng, rule_count=8, room_count=5, **settings):
         self.client, self.rng, self.room_count = client, rng, room_count
@@ -35,7 +35,7 @@ class History:
                 self.client.unsubscribe(self.rules.pop(name)["id"])
                 continue
             if name in self.rules and self.rng.random() < 0.5:
-                rule["expr"] = self.rules[name]["expr"]
+                rule["expr"] = self.rng.choice(["{}", "({})"]).format(self.rules[name]["expr"])
             self.client.subscribe_many([rule], replace=True)
             self.rules[name] = rule
 
@@ -58,10 +58,9 @@ class History:
         self.client.publish(events, **options)
         while items := self.client.queue_receive(QUEUE, max=1_000):
             self.told += [
-                (one.event["event_id"], name, one.owner, one.state or "matched")
+                (one.event.get("event_id", -1), name, one.owner, one.state or "matched")
                 for one in items
                 for name in one.ids
-                if "event_id" in one.event  # a stream does not clear the alarms of a removed rule
             ]
             self.client.queue_ack(QUEUE, items)
         self.told.sort()
@@ -69,4 +68,7 @@ class History:
 
 
 def told_in(rows):
-    return sorted((int(row["event_id"]), row["id"], row["owner"], row["state"]) for row in rows)
+    return sorted(
+        (-1 if row["event_id"] is None else int(row["event_id"]), row["id"], row["owner"], row["state"])
+        for row in rows
+    )

@@ -39,5 +39,5 @@ class Site:
         """Run a micro-batch, and return its alerts; a minus marks a clearing."""
         first = self.add([{"room": room, "celsius": one} for room, one in rooms.items()])[0]["event_id"]
         self.start(once=True).awaitTermination()
-        rows = [row for row in self.rows() if row["event_id"] >= first]
+        rows = [row for row in self.rows() if row["event_id"] is not None and row["event_id"] >= first]
         return sorted("-" * (row.get("state") == "cleared") + row.get("key", "") for row in rows)

@@ -4,7 +4,7 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, EventRows
-from pubsub_cluster.pipeline.keyed.records import VALUE, WRITTEN_BY
+from pubsub_cluster.pipeline.keyed.records import OPEN, VALUE, WRITTEN_BY
 from pubsub_cluster.pipeline.keyed.task import ALERTS, COUNT, FIGURE, Decider
 from pubsub_cluster.pipeline.matching.engine import engine_of
 from pubsub_cluster.pipeline.matching.events import Events
@@ -17,11 +17,16 @@ DETAILS = ResultRows(pa.schema({"id": pa.string(), "owner": pa.string()}), ("id"
 TEXTS = dict.fromkeys(["state", "key", FIGURE], pa.string())
 INTEGERS = dict.fromkeys(["event_id", "sequence", BUCKET, COUNT], pa.int64())
 RESULT = ResultRows(
-    pa.schema(TEXTS | INTEGERS | {VALUE: pa.binary(), ALERTS: pa.list_(pa.struct(DETAILS.schema))})
+    pa.schema(
+        TEXTS
+        | INTEGERS
+        | {VALUE: pa.binary(), OPEN: pa.binary(), ALERTS: pa.list_(pa.struct(DETAILS.schema))}
+    )
 )
 INPUT = pa.schema(
     dict.fromkeys(["event_id", *NUMBERS, LANE, WRITTEN_BY], pa.int64())
-    | dict.fromkeys([*BYTES, VALUE], pa.binary())
+    | dict.fromkeys([*BYTES, VALUE, OPEN], pa.binary())
+    | {"key": pa.string()}
 )
 
 
@@ -30,6 +35,7 @@ class Tasks:
 
     def __init__(self, spark, **settings):
         self.spark, self.settings, self.values, self.rows = spark, read_settings(settings), {}, []
+        self.notes = {}
 
     def run(self, rules, events, at_us, lanes=None):
         [selection], table = select_layers(self.spark, rules, [(0,)]), pa.Table.from_pylist(events)
@@ -39,12 +45,17 @@ class Tasks:
         columns = describe(piece, found, np.arange(len(events)))
         rows = pa.table(columns | {LANE: lanes or [0] * len(events)}).to_pylist()
         buckets = self.values.keys() & {row[BUCKET] for row in rows}
-        rows += [{BUCKET: one, VALUE: self.values[one], WRITTEN_BY: 0} for one in buckets]
+        buckets |= {one for one, notes in self.notes.items() if notes}
+        rows += [
+            {BUCKET: one, VALUE: self.values[one], OPEN: self.notes.get(one), WRITTEN_BY: 0}
+            for one in buckets
+        ]
         batches = pa.Table.from_pylist(rows, INPUT).sort_by(BUCKET).to_batches(7)
         runs = (0,), (0,) if rules.origin else None
         decider = Decider(self.settings, selection, RESULT, DETAILS, rules.limits, at_us, *runs)
         rows = [row for batch in decider(batches) for row in batch.to_pylist()]
         self.values |= {row[BUCKET]: row[VALUE] for row in rows if row[BUCKET] is not None}
+        self.notes |= {row[BUCKET]: row[OPEN] for row in rows if row[BUCKET] is not None}
         told = [row | alert for row in rows for alert in row[ALERTS] or ()]
         self.rows += sorted(told, key=lambda row: row["sequence"])
         return {row[FIGURE]: row[COUNT] for row in rows if row[FIGURE]}

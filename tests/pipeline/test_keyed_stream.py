@@ -1,5 +1,6 @@
 """A stream with a key reports what a cluster's keyed queue does."""
 
+import json
 import os
 import random
 
@@ -7,8 +8,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from pubsub_cluster.pipeline.keyed import pieces
+from pubsub_cluster.pipeline.keyed import pieces, state
 from pubsub_cluster.pipeline.streaming.order import Order
+from tests.pipeline.keyed_site import KEYED, Site
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
@@ -185,6 +187,21 @@ def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
         == sum(one.stat().st_size for one in tmp_path.glob("state/*/alerts-2/1/*/part-*"))
         > 0
     )
+
+
+def test_a_removal_clears_its_alarms_without_their_events_and_a_respelling_is_no_edit(
+    spark, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(state, "SMALL_SIZE_BYTES", 0)  # so that the alarm's run is not read anyway
+    cold = {"id": "cold", "owner": "cook", "expr": "celsius < 0"}
+    site = Site(spark, tmp_path, [WARM, cold], **KEYED)
+    assert site.told(a=9, b=-1) == ["a", "b"]
+    site.rules.write_text(json.dumps(WARM | {"expr": "celsius>8.0"}))
+    site.add([{"room": "a", "celsius": 10}])
+    site.start(once=True).awaitTermination()
+    rows = sorted(site.rows("state", "key", "id", "owner", "event_id"), key=lambda row: row["state"])
+    assert [row["state"] for row in rows] == ["cleared", "matched", "matched"]
+    assert rows[0] == {"state": "cleared", "key": "b", "id": "cold", "owner": "cook", "event_id": None}
 
 
 def test_only_named_columns_are_read_and_their_invalid_values_clear_nothing(spark, tmp_path):

@@ -86,6 +86,8 @@ class Definition(msgspec.Struct, frozen=True):
         Any `key_ttl_s` was asked for. Up to 0.8.0 the default was stored as if it had been.
     has_split_keys : bool
         It may have state from 0.8.0 or earlier, which hashed 7 and "7" apart; see `Spelling`.
+    shared_salt : (int, int) or None
+        The `key_changes` at which it took over the `salt` of a queue with the same key, and that salt.
     """
 
     number: int
@@ -111,6 +113,15 @@ class Definition(msgspec.Struct, frozen=True):
     headers_account: str | None = None
     is_key_ttl_chosen: bool = False
     has_split_keys: bool = True
+    shared_salt: tuple[int, int] | None = None
+
+    @property
+    def salt(self) -> int:
+        """What enters its keys' hashes. Alerts can move only between queues with the same."""
+        if self.shared_salt is None:
+            return self.key_changes
+        key_changes, salt = self.shared_salt
+        return salt if key_changes == self.key_changes else self.number << 32 | self.key_changes
 
     def migrated(self) -> Definition:
         """Return what a stored definition means today."""
@@ -136,8 +147,14 @@ class Definition(msgspec.Struct, frozen=True):
             alike = (one for one in others if one.settings.order == settings.order)
             token = next((one.order_token for one in alike), None) or MARKED_ORDER + secrets.token_hex(8)
         is_indexed = settings.notify_cleared and (before is None or before.has_indexed_alarms)
+        shared_salt = self.shared_salt
+        if before is None or (before.key_changes == 0 and before.settings.key != settings.key):
+            # It has never had this key, so none of its old alerts can count again.
+            salts = (one.salt for one in others if one.settings.key == settings.key)
+            shared_salt = next(((self.key_changes, salt) for salt in salts), shared_salt)
         return msgspec.structs.replace(
             self,
+            shared_salt=shared_salt,
             order_token=token,
             has_indexed_alarms=is_indexed,
             is_key_ttl_chosen=True,

@@ -78,7 +78,7 @@ class QueuePolicies(Policies):
         indexes: dict[tuple[str, Key | None, int], int] = {}
         for slot, queue in enumerate(ordered):
             own = self.sources.setdefault(queue.tenant, [])
-            name = queue.tenant, queue.defined.settings.key, queue.defined.key_changes
+            name = queue.tenant, queue.defined.settings.key, queue.defined.salt
             self.source[slot] = at = indexes.setdefault(name, len(own))
             if at == len(own):
                 mask = totals.mask_of(queue.tenant)

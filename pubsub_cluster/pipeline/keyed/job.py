@@ -51,6 +51,7 @@ class KeyedAlerts:
     order: Order
     room_bytes: int | None
     _has_begun: bool = False
+    _swept: Layers | None = None  # the rules with which all open alarms have been compared
 
     def with_order(self, batch: DataFrame) -> tuple[DataFrame, dict[str, str]]:
         """Add the columns that give the events' order, and return them as the option `keep`."""
@@ -98,7 +99,7 @@ class KeyedAlerts:
             values = [state.read(taken_over)] if taken_over else []
             if kept:
                 cleanup.callback(matched.persist().unpersist)
-                values += state.look_up(kept, matched)
+                values += state.look_up(kept, matched, self.settings.notify_cleared and rules != self._swept)
             both = with_state_columns(matched)
             for one in values:
                 both = both.unionByName(one, allowMissingColumns=True)
@@ -107,6 +108,7 @@ class KeyedAlerts:
             decided = rows.decided(by_key, [LANE, PLACE, *[ENTRY_COLUMN] * shape.entries], decider)
             notes = _store(decided, state, record.batch_id)
         size_bytes = state.finish(kept, record.batch_id, record.at_us, rules.origin)
+        self._swept = rules
         told, stored_type = state.table(record.batch_id, "alerts"), rows.decided_type
         stored = (
             read_own(spark, stored_type, told) if names_in(told) else spark.createDataFrame([], stored_type)
@@ -114,7 +116,7 @@ class KeyedAlerts:
         return rows.expanded(stored), notes, size_bytes
 
     def forget_result(self, spark: SparkSession, checkpoint: Location, batch_id: int) -> None:
-        """Delete a micro-batch's alerts once the output has them. Unlike the state, they name owners."""
+        """Delete a micro-batch's alerts once the output has them. They name owners."""
         remove(State(spark, checkpoint).table(batch_id, "alerts"))
 
     def _runs(

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import functools
+import weakref
+import zlib
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -14,6 +16,7 @@ from pubsub_cluster.alerts.columns import Mask, handle_of
 from pubsub_cluster.alerts.history import Question, answer_paused
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.compiler.meaning import meaning_of
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.gaps import encoded_ending
 from pubsub_cluster.pipeline.directory import NO_ROW, REMOVED, UNCONDITIONAL, Directory
@@ -22,10 +25,12 @@ from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.shm.catalogue.readings import Readings
+from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.clear_when import compile_condition
 
 CONDITIONS_KEPT = 16_384
 Values = Callable[[int, int], FlatEvent]
+_meanings = weakref.WeakKeyDictionary[object, U4]()  # by part, for as long as an executor keeps it
 
 
 class Found(NamedTuple):
@@ -79,6 +84,18 @@ class Lookup:
             found.owner[at], found.recovery[at] = directory.owner[rows], directory.recovery[rows]
             found.is_active[at] = part.is_visible(rows, self._at_us)
         found.is_active[found.status < UNCONDITIONAL] = False
+        return found
+
+    def meanings(self, rules: Found, chosen: I8) -> U4:
+        """Return the checksums of some active rules that stay the same for another spelling."""
+        found = np.empty(len(chosen), np.uint32)
+        for number, part in enumerate(self.engine.parts):
+            if (known := _meanings.get(part)) is None:
+                known = _meanings[part] = untouched_zeros(max(part.counts.rows, 1), np.uint32)
+            rows = rules.row[chosen[is_own := rules.part[chosen] == number]]
+            for row in rows[known[rows] == 0].tolist():
+                known[row] = zlib.crc32(meaning_of(part.catalogue.normal_form(row))) or 1
+            found[is_own] = known[rows]
         return found
 
     def values_of(self, events: pa.RecordBatch) -> Values:

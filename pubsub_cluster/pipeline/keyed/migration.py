@@ -20,7 +20,16 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET
 from pubsub_cluster.pipeline.keyed.lookup import Lookup
-from pubsub_cluster.pipeline.keyed.records import NEWEST, RECORD, VALUE, WRITTEN_BY, joined, records_of, split
+from pubsub_cluster.pipeline.keyed.records import (
+    NEWEST,
+    OPEN,
+    RECORD,
+    VALUE,
+    WRITTEN_BY,
+    joined,
+    records_of,
+    split,
+)
 from pubsub_cluster.pipeline.keyed.state import COLUMNS, PARQUET, State
 from pubsub_cluster.pipeline.layers import Layers
 from pubsub_cluster.pipeline.matching.engine import engine_of
@@ -111,5 +120,10 @@ def _converted(
             records, starts = records[kept], kept.searchsorted(starts)
         values = split(records, starts).cast(pa.binary())
         yield pa.RecordBatch.from_pydict(
-            {BUCKET: batch[BUCKET], VALUE: values, WRITTEN_BY: np.full(len(batch), batch_id)}
+            {
+                BUCKET: batch[BUCKET],
+                VALUE: values,
+                OPEN: pa.nulls(len(batch), pa.binary()),
+                WRITTEN_BY: np.full(len(batch), batch_id),
+            }
         )

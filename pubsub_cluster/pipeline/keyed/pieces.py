@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import run_starts
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, LANE, MATCHES, RANK, SCALE
-from pubsub_cluster.pipeline.keyed.records import VALUE, WRITTEN_BY
+from pubsub_cluster.pipeline.keyed.records import OPEN, VALUE, WRITTEN_BY
 
 PIECE_SIZE_BYTES = 2 << 20
 """Spark counts the rows of a batch, but a decision takes memory for each match and alert."""
@@ -43,7 +43,7 @@ class Group:
     def add(self, batch: pa.RecordBatch) -> None:
         """Take further rows."""
         events = batch.filter(batch[HASH].is_valid())
-        self._stored.append(batch.select([BUCKET, VALUE, WRITTEN_BY]).filter(batch[HASH].is_null()))
+        self._stored.append(batch.select([BUCKET, VALUE, OPEN, WRITTEN_BY]).filter(batch[HASH].is_null()))
         self._positions.append(events.select([HASH, LANE, SCALE, RANK]))
         of_matches = pc.binary_length(events[MATCHES]).to_numpy().astype(np.int64)
         self._sizes.append(of_matches + (events.nbytes - of_matches.sum()) // max(len(events), 1))

@@ -14,15 +14,16 @@ import pyarrow as pa
 from pubsub_cluster.base.arrays import I8, U8
 
 BUCKET_BITS = 24
-VALUE, WRITTEN_BY = "__psc_value", "__psc_written_by"
+VALUE, OPEN, WRITTEN_BY = "__psc_value", "__psc_open", "__psc_written_by"
 RECORD = np.dtype(
     [
         ("key", "<u8"), ("name", "<u8"), ("owner", "<u4"), ("checksum", "<u4"), ("seen", "<u4"),
         ("told", "<i8"), ("since", "<i8"), ("alarm", "i1"), ("handle", "<u4"),
     ]
 )  # fmt: skip
-"""An alert, as in `Alerts`; `name`, `owner` and `checksum` are from `Directory`.
+"""An alert, as in `Alerts`; `name` and `owner` are from `Directory`.
 
+`checksum` is of the rule's `meaning_of`, or that of `Directory` if 0.9.0 or earlier has stored it.
 `handle` tells a cluster's rule from an earlier one with the same id; 0 stands for any.
 A record with the name `NEWEST` has a key's newest value of `order_by` instead: its scale in `owner`, its rank
 in `told`, and the checksum of the attribute's name.

@@ -53,7 +53,7 @@ class Replayer(Decider):
             seconds = -(-self._times_us(events, counted) // SECOND_US)
             follows_expiry = (np.diff(seconds, prepend=last_s) > self.settings.ttl_s) & (sequences > 0)
             known, last_s = known[known["key"] == keys[places[0]]], seconds[-1]
-            known, _ = yield from self._decide(events, sequences, known, counted, follows_expiry)
+            known, _ = yield from self._decide(events, sequences, known, counted, None, follows_expiry)
 
     def _times_us(self, events: pa.RecordBatch, figures: Counter[str]) -> I8:
         times_us = self.clock.times_us(events[SCALE].to_numpy().view(np.uint64), events[TIME_RANK].to_numpy())

@@ -13,7 +13,7 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, PLACE, EventRows
-from pubsub_cluster.pipeline.keyed.records import VALUE, WRITTEN_BY
+from pubsub_cluster.pipeline.keyed.records import OPEN, VALUE, WRITTEN_BY
 from pubsub_cluster.pipeline.keyed.task import ALERTS, COUNT, FIGURE, Decider
 from pubsub_cluster.pipeline.layers import Layers
 from pubsub_cluster.pipeline.matching.feeds import EventInput
@@ -52,7 +52,7 @@ class AlertRows(NamedTuple):
     def decided_type(self) -> T.StructType:
         """The columns that a `Decider` returns."""
         fields = [one for one in self._result_fields() if one.name not in self.shape.detail_columns]
-        fields += _fields(T.LongType(), BUCKET, COUNT) + _fields(T.BinaryType(), VALUE)
+        fields += _fields(T.LongType(), BUCKET, COUNT) + _fields(T.BinaryType(), VALUE, OPEN)
         fields += _fields(T.StringType(), FIGURE) + _fields(T.ArrayType(self._details_type()), ALERTS)
         return T.StructType(fields)
 
@@ -99,7 +99,9 @@ class AlertRows(NamedTuple):
 
 def with_state_columns(matched: DataFrame) -> DataFrame:
     """Add the columns that rows of the state have, and a `Decider` expects."""
-    return matched.selectExpr("*", f"binary(NULL) {VALUE}", f"bigint(NULL) {WRITTEN_BY}")
+    return matched.selectExpr(
+        "*", f"binary(NULL) {VALUE}", f"binary(NULL) {OPEN}", f"bigint(NULL) {WRITTEN_BY}"
+    )
 
 
 def _fields(kind: T.DataType, *names: str) -> list[T.StructField]:

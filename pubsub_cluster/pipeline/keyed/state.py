@@ -21,7 +21,7 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET
-from pubsub_cluster.pipeline.keyed.records import VALUE, WRITTEN_BY
+from pubsub_cluster.pipeline.keyed.records import OPEN, VALUE, WRITTEN_BY
 from pubsub_cluster.pipeline.storage.files import (
     Location,
     load_json,
@@ -37,7 +37,7 @@ from pubsub_cluster.pipeline.streaming.records import GOING_BACK, RECORDS_DIR
 STATE_DIR = "alerts-2"
 """The number is that of the format of this module and `records`."""
 KIND = "psc_kind"
-COLUMNS = f"{BUCKET} long, {VALUE} binary, {WRITTEN_BY} long"
+COLUMNS = f"{BUCKET} long, {VALUE} binary, {OPEN} binary, {WRITTEN_BY} long"
 SMALL_SIZE_BYTES = 2 << 20  # writing so much again is cheaper than the job that lists the needed buckets
 SIZE_RATIO = 2.5  # of the newer runs to one that is merged with them
 RUNS_MAX = 24
@@ -144,9 +144,11 @@ class State:
         """Return all rows of some runs."""
         return read_own(self._spark, COLUMNS, *[self.table(one.batch_id) for one in runs])
 
-    def look_up(self, runs: Sequence[Run], events: DataFrame) -> list[DataFrame]:
-        """Return the rows that some runs have for the buckets of persisted events."""
+    def look_up(self, runs: Sequence[Run], events: DataFrame, with_alarms: bool = False) -> list[DataFrame]:
+        """Return the rows that some runs have for the buckets of persisted events, or of any open alarm."""
         rows, wanted = self.read(runs), events.where(F.col(BUCKET) >= 0).select(BUCKET)
+        if with_alarms:
+            wanted = wanted.union(rows.where(F.col(OPEN).isNotNull()).select(BUCKET))
         count_max = min(max(sum(one.size_bytes for one in runs) // SEEK_SIZE_BYTES, SCAN_SEEKS), SEEKS_MAX)
         # This job also gives Spark the size of `events`, by which it chooses the kind of join.
         buckets = sorted(row[0] for row in wanted.distinct().limit(count_max + 1).collect())

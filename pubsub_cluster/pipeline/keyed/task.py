@@ -30,10 +30,12 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.pipeline.directory import REMOVED
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, MATCH, MATCHES, SCALE, TIME_RANK
 from pubsub_cluster.pipeline.keyed.lookup import Found, Lookup
+from pubsub_cluster.pipeline.keyed.open_alarms import Note, OpenAlarms
 from pubsub_cluster.pipeline.keyed.ordering import in_order
 from pubsub_cluster.pipeline.keyed.pieces import Group, groups_of
 from pubsub_cluster.pipeline.keyed.records import (
     NEWEST,
+    OPEN,
     RECORD,
     VALUE,
     WRITTEN_BY,
@@ -45,6 +47,7 @@ from pubsub_cluster.pipeline.keyed.records import (
 )
 from pubsub_cluster.pipeline.matching.engine import BatchMatches, engine_of
 from pubsub_cluster.pipeline.matching.result_rows import (
+    KEY_COLUMN,
     REJECT_COLUMN,
     SEQUENCE_COLUMN,
     STATE_COLUMN,
@@ -128,6 +131,14 @@ class Decider:
         )
         changed, stored = [stored["key"][~is_live]], stored[is_live]
         stored["handle"] *= has_handle[is_live]
+        alarms = OpenAlarms(rows[OPEN])
+        if len(at := self._are_open(stored).nonzero()[0]):
+            rules = self._lookup.find(stored["name"][at])
+            at = at[~self._exist(stored[at], rules, np.arange(len(at)))]
+            if notes := alarms.of(stored[at]):
+                yield self._cleared_by_removal(notes)
+            changed.append(stored["key"][at])
+            stored = np.delete(stored, at)
         if len(positions):
             keys, is_alert = positions[HASH].to_numpy().view(np.uint64), stored["name"] != NEWEST
             order, newest, renewed = in_order(
@@ -137,12 +148,34 @@ class Decider:
             known, keys = stored[is_alert & is_seen], keys[order]
             for places, events in group.pieces(order):
                 sequences = places - keys.searchsorted(keys[places])
-                known, changed_keys = yield from self._decide(events, sequences, known, figures)
+                known, changed_keys = yield from self._decide(events, sequences, known, figures, alarms)
                 changed.append(distinct(changed_keys))
             changed.append(renewed["key"])
             stored = np.concatenate([newest, renewed, stored[is_alert & ~is_seen], known])
         taken_over = rows[BUCKET].to_numpy()[~np.isin(written_by, self.kept_runs)]
-        yield self._values(np.union1d(buckets_of(np.concatenate(changed)), taken_over), stored)
+        yield self._values(np.union1d(buckets_of(np.concatenate(changed)), taken_over), stored, alarms)
+
+    def _are_open(self, records: Records) -> Mask:
+        is_open: Mask = (
+            (records["name"] != NEWEST) & (records["seen"] > 0) & (records["alarm"] != Alarm.LASTING)
+        )
+        return is_open & self.settings.notify_cleared
+
+    def _exist(self, records: Records, rules: Found, rule: I8) -> Mask:
+        """Return which records still have their rules, and not others with the same ids."""
+        handle = rules.handle[rule].astype(np.uint32) * (self.current_runs is not None)
+        exists: Mask = (rules.status[rule] != REMOVED) & (rules.owner[rule] == records["owner"])
+        exists &= (records["handle"] == handle) | (records["handle"] == 0)
+        return exists
+
+    def _cleared_by_removal(self, notes: list[Note]) -> pa.RecordBatch:
+        """Return rows without an event, which come before those of their keys' events."""
+        return self.rows.of_columns({
+            KEY_COLUMN: pa.array([one.key_text for one in notes], pa.string()),
+            ALERTS: pa.array([[one.details] for one in notes], pa.list_(pa.struct(self.details.schema))),
+            SEQUENCE_COLUMN: pa.repeat(-1, len(notes)),
+            STATE_COLUMN: pa.repeat("cleared", len(notes)),
+        })  # fmt: skip
 
     def _decide(
         self,
@@ -150,9 +183,13 @@ class Decider:
         sequences: I8,
         known: Records,
         figures: Counter[str],
+        alarms: OpenAlarms | None,
         follows_expiry: Mask | None = None,
     ) -> Generator[pa.RecordBatch, None, tuple[Records, U8]]:
-        """Yield the alerts of some events; return what becomes of `known`, and the keys that change."""
+        """Yield the alerts of some events; return what becomes of `known`, and the keys that change.
+
+        A backtest has no `alarms`, and its rules are never edited.
+        """
         keys, lookup = events[HASH].to_numpy().view(np.uint64), self._lookup
         # The decision has 32 bits for a handle, so here a rule's handle is its index among `names`.
         matches, counts = joined(events[MATCHES], MATCH)
@@ -161,11 +198,18 @@ class Decider:
         )
         rules, match_rule, rule = lookup.find(names), rule[: len(matches)], rule[len(matches) :]
         handle = rules.handle.astype(np.uint32) * (self.current_runs is not None)
-        exists = (rules.status[rule] != REMOVED) & (rules.owner[rule] == known["owner"])
-        exists &= (known["handle"] == handle[rule]) | (known["handle"] == 0)
+        exists = self._exist(known, rules, rule)
         changed = known["key"][~exists | (known["handle"] != handle[rule])]
         known, rule, event = known[exists], rule[exists], np.arange(len(keys)).repeat(counts)
         known["handle"], rests = handle[rule], np.zeros(len(known), np.bool_)
+        if alarms is not None:
+            as_written, matched_rules = rules.checksum.copy(), distinct(match_rule)
+            rules.checksum[matched_rules] = lookup.meanings(rules, matched_rules)
+            is_old = (known["checksum"] == as_written[rule]) & (as_written != rules.checksum)[rule]
+            known["checksum"][is_old], changed = (
+                rules.checksum[rule[is_old]],
+                np.append(changed, known["key"][is_old]),
+            )
         expiries = follows_expiry if follows_expiry is not None and follows_expiry.any() else None
         # A busy key mostly matches the same rules again.
         if len(keys) > 1 and keys[0] == keys[-1] and expiries is None:
@@ -207,7 +251,12 @@ class Decider:
         matched = _matches(event[decision.is_notified], match_rule[decision.is_notified], rules)
         for state, found in ("cleared", cleared), ("matched", matched):
             if len(found.event):
-                yield self._told(events, sequences, state, found)
+                yield (told := self._told(events, sequences, state, found))
+                if alarms is not None and state == "matched" and self.settings.notify_cleared:
+                    texts = events[KEY_COLUMN].take(found.event)
+                    alarms.add(
+                        keys[found.event], lookup.names(found.part, found.row), texts, told[ALERTS].flatten()
+                    )
         after = decision.after.take(~decision.after.is_blank())
         own, is_timed = after.handles(), after.alarm != Alarm.OPEN
         of_rules = {
@@ -263,13 +312,19 @@ class Decider:
         columns |= {SEQUENCE_COLUMN: pa.array(sequences[told]), STATE_COLUMN: pa.repeat(state, len(told))}
         return self.rows.of_columns(columns)
 
-    def _values(self, buckets: I8, records: Records) -> pa.RecordBatch:
+    def _values(self, buckets: I8, records: Records, alarms: OpenAlarms) -> pa.RecordBatch:
         """Return the rows of some buckets. An empty one is needed only to hide a row of an earlier run."""
         records = records[np.isin(buckets_of(records["key"]), buckets)]
         records = records[records["key"].argsort()]
         buckets = buckets if self.kept_runs else np.unique(buckets_of(records["key"]))
         values = split(records, buckets_of(records["key"]).searchsorted(buckets))
-        return self.rows.of_columns({BUCKET: pa.array(buckets), VALUE: values})
+        return self.rows.of_columns(
+            {
+                BUCKET: pa.array(buckets),
+                VALUE: values,
+                OPEN: alarms.column(buckets, records[self._are_open(records)]),
+            }
+        )
 
 
 def _matches(event: I8, rule: np.ndarray, rules: Found) -> BatchMatches:
