@@ -101,11 +101,21 @@ class RuleFacts:
             schema=self._registry.schema,
         )
 
+    def _rows_of(self, handles: U4) -> I4:
+        catalogue = self._resources.catalogue_reader
+        index = self._workers.indexes.setdefault(catalogue, HandleRows())
+        return index.last_rows(catalogue.columns.handle[: self._registry.catalogue.counts().rows], handles)
+
+    def are_removed(self, handles: U4) -> Mask:
+        """See `Rules`."""
+        rows, columns = self._rows_of(handles), self._resources.catalogue_reader.columns
+        found: Mask = (rows < 0) | (columns.removed_version.take(rows, mode="clip") != 0)
+        return found
+
     def names(self, tenant: str, handles: U4) -> list[tuple[str, str] | None]:
         """Return the id and the owner for the low half of each handle; None if it is removed."""
         catalogue, found = self._resources.catalogue_reader, {}
-        columns, index = catalogue.columns, self._workers.indexes.setdefault(catalogue, HandleRows())
-        rows = index.last_rows(columns.handle[: self._registry.catalogue.counts().rows], handles).tolist()
+        columns, rows = catalogue.columns, self._rows_of(handles).tolist()
         for row in set(rows) - {-1}:
             if (
                 not columns.removed_version[row]
@@ -122,8 +132,7 @@ class RuleFacts:
     def find_removed(self, tenant: str, handles: U4, removed: Removed) -> Steps[None]:
         """See `Rules`. After a restart or a compaction of the catalogue, only the log has them."""
         catalogue, handles = self._resources.catalogue_reader, np.unique(handles)
-        columns, index = catalogue.columns, self._workers.indexes.setdefault(catalogue, HandleRows())
-        rows = index.last_rows(columns.handle[: self._registry.catalogue.counts().rows], handles)
+        columns, rows = catalogue.columns, self._rows_of(handles)
         found = [
             Change(
                 0,

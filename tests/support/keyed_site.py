@@ -96,8 +96,8 @@ class Site(Catalogue):
     def named(self, *_):
         return None
 
-    def names(self, _, handles):
-        return [("id", "owner")] * len(handles)
+    def are_removed(self, handles):
+        return np.zeros(len(handles), bool)
 
     def removed(self):
         yield from ()

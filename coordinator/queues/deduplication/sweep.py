@@ -146,11 +146,7 @@ class Sweep:
         """Clear a page's alarms of removed subscriptions; return whether some had to be left."""
         alerts, state = unpack(page.packs), self.timers.alert_state
         at = ((alerts.queue == queue.number) & (alerts.alarm == Alarm.OPEN)).nonzero()[0]
-        at = (
-            at[[one is None for one in self.rules.names(queue.tenant, alerts.handles()[at])]]
-            if len(at)
-            else at
-        )
+        at = at[self.rules.are_removed(alerts.handles()[at])]
         if not len(at):
             return False
         room = max(queue.defined.settings.backlog_max - queue.held_count, 1) if queue.refuses else len(at)

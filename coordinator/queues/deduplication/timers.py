@@ -189,7 +189,7 @@ class Timers:
         endings, handles = self.rules.publication(queue.tenant, [], now.at_us).endings, alerts.handles()[at]
         assert endings is not None
         is_back = endings.conditions.may_match(endings.conditions.last_rows(handles))
-        at = at[is_back | [one is None for one in self.rules.names(queue.tenant, handles)]]
+        at = at[is_back | self.rules.are_removed(handles)]
         return bool(len(at)) and (yield from self._report_some(queue.tenant, page, alerts, at, now))
 
     def _report_some(self, tenant: str, page: Page, alerts: Alerts, due: I8, now: Now) -> Steps[bool]:
@@ -236,15 +236,13 @@ class Timers:
         own_notes, postponed = [notes[at] for at in event.tolist()], NO_ALERTS
         is_current, rows = yield from self._rows(matched, pending, own_notes)
         if len(at := (is_current & (pending.alarm == Alarm.LISTENING)).nonzero()[0]):
-            at = at[np.array(list(map(bool, self.rules.names(tenant, pending.handles()[at]))))]
+            at = at[~self.rules.are_removed(pending.handles()[at])]
             waits = self.silence.postpone(postponed := pending.take(at), rows[at] != NO_ROW, now)
             postponed, rows[at[waits]] = postponed.take(waits), NO_ROW
             pending.since[at] = [own_notes[one].at_us for one in at.tolist()]
             yield from self.silence.store_outages()
         if len(at := (is_current & (rows == NO_ROW) & (pending.alarm != Alarm.LISTENING)).nonzero()[0]):
-            parked = pending.take(
-                at[np.array(list(map(bool, self.rules.names(tenant, pending.handles()[at]))))]
-            )
+            parked = pending.take(at[~self.rules.are_removed(pending.handles()[at])])
             parked.alarm[:] = Alarm.PARKED
             postponed = joined([postponed, parked])
         yield from self._follow_edits(matched, pending, own_notes, rows)

@@ -32,7 +32,7 @@ from pubsub_cluster.coordinator.queues.store.state.schema import (
 )
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS, DamagedError, is_damage
 
-LISTED_KEYS = 4_096
+LISTED_KEYS = 1_024  # after a start, each costs the filter a page fault
 CORRECTED_QUEUES_MAX = 1_000  # by one check, whose report must fit into a pipe
 CHECKED_ROWS = 1_024  # at a time
 
