@@ -15,14 +15,13 @@ from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
-from pubsub_cluster.language.compiler.meaning import meaning_of
+from pubsub_cluster.language.compiler.meaning import have_same_meaning
 from pubsub_cluster.language.compiler.vocabulary import unnumbered
 from pubsub_cluster.language.subscription import Form, owned_form
 from pubsub_cluster.protocol.queues import QueueSettings
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.row_summaries import checksums_of
 from pubsub_cluster.registry.staging import LiveSubscription
-from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.storage.change_groups import Change
 
 
@@ -82,8 +81,7 @@ class Addressing:
             )
             has_name = np.array([queue.name in names for names in summaries.queue_lists])
             chosen = has_name[summaries.queues[:size]] & (columns.removed_version[:size] == 0)
-            reader = CatalogueReader.of(registry.catalogue)
-            owners.update(map(reader.owner_name, np.unique(columns.owner[:size][chosen]).tolist()))
+            owners.update(map(registry.reader.owner_name, np.unique(columns.owner[:size][chosen]).tolist()))
         return {unqualified(one) for one in owners if tenant_of(one) == queue.tenant}
 
     def carry_over(self, change: Change, form: Form, live: LiveSubscription, staged: Change | None) -> Change:
@@ -94,12 +92,12 @@ class Addressing:
         with contextlib.suppress(PubSubError):  # what cannot be read counts as edited: a repeat beats a miss
             rows = np.array(registry.rows_of([change.subscription_id]), np.int32)
             if staged is None and live.enabled:
-                before = CatalogueReader.of(registry.catalogue).normal_form(rows.item())
+                before = registry.reader.normal_form(rows.item())
             else:
                 expression = registry.expression_of(rows.item()) if staged is None else staged.expression
                 stored = registry.staging.expressions.stored_form_of(expression or b"")
                 before = unnumbered(owned_form(stored, change.owner))
-            if meaning_of(before) != meaning_of(unnumbered(owned_form(form, change.owner))):
+            if not have_same_meaning(before, unnumbered(owned_form(form, change.owner))):
                 return change
             if staged is None:
                 summaries = registry.summaries()

@@ -71,6 +71,8 @@ class Registry:
     Attributes
     ----------
     staging : Staging
+    reader : CatalogueReader
+        Of the present catalogue.
     details : Details
         Of the applied subscriptions.
     expression_of : callable
@@ -95,12 +97,12 @@ class Registry:
         self.removed_count = 0  # rows removed since start-up
         self.base_rows = 0  # rows covered by the active layout
         self.removed_in_base = 0
-        self._reader = CatalogueReader.of(catalogue)
-        self._tenants = RowTenants(self._reader)
+        self.reader = CatalogueReader.of(catalogue)
+        self._tenants = RowTenants(self.reader)
         self._named_counts: Counter[int] | None = None  # live subscriptions, by the key of a named tenant
         self.rollbacks = 0
         self.on_change: Callable[[], None] | None = None  # after `apply` and `take_schema`
-        self._live = IdIndex(self._reader.id_bytes, limits.subscriptions_max)
+        self._live = IdIndex(self.reader.id_bytes, limits.subscriptions_max)
         self.details = Details()
         self._held: HeldChanges | None = None
         self.row_versions = RowVersions()
@@ -298,14 +300,14 @@ class Registry:
         self.staging.write_again(move.new)
         self.ready_move(move)
         self.switch_to(move.new)
-        self._live.renumber(new_row, self._reader.id_bytes)
+        self._live.renumber(new_row, self.reader.id_bytes)
         self.row_versions, self._summaries = move.row_versions, move.summaries
         self.by_handle, self.by_owner = HandleOrder(), OwnerRows()
 
     def switch_to(self, catalogue: CatalogueWriter) -> None:
         """Go on with a copy of the catalogue."""
         reader = CatalogueReader.of(catalogue)
-        self.catalogue, self._reader, self._tenants = catalogue, reader, RowTenants(reader)
+        self.catalogue, self.reader, self._tenants = catalogue, reader, RowTenants(reader)
         self._live.id_of = reader.id_bytes
 
     def renumber_some(self, bucket_count: int) -> bool:
@@ -325,7 +327,7 @@ class Registry:
 
     def rows_of(self, names: Sequence[str]) -> list[int]:
         """Return the row of each applied subscription; -1 for an unknown id."""
-        return self._live.find_many(names, self._reader.subscription_ids)
+        return self._live.find_many(names, self.reader.subscription_ids)
 
     def _named(self, rows: Sequence[int]) -> tuple[list[int], list[str]]:
         """Return handles and owners; undefined for negative rows."""
@@ -333,7 +335,7 @@ class Registry:
         of = np.maximum(np.array(rows, np.int64), 0)
         handles: list[int] = columns.handle[of].tolist()
         numbers = columns.owner[of].tolist()
-        known = {number: self._reader.owner_name(number) for number in set(numbers) if number >= 0}
+        known = {number: self.reader.owner_name(number) for number in set(numbers) if number >= 0}
         return handles, [known.get(number, "") for number in numbers]
 
     def _live_row(self, row: int, name: str) -> LiveSubscription:
@@ -341,7 +343,7 @@ class Registry:
 
     def _described(self, row: int, details: OwnDetails) -> LiveSubscription:
         columns = self.catalogue.columns
-        owner = self._reader.owner_name(int(columns.owner[row]))
+        owner = self.reader.owner_name(int(columns.owner[row]))
         windows = self.catalogue.counts().windows
         window = window_of(columns, windows, row) if windows else None
         valid_from, valid_until = given_window(window)
@@ -528,7 +530,7 @@ class Registry:
             self._live.fill(names)
         else:
             self._live.fill(list(itertools.compress(names, is_live.tolist())))
-            self._live.renumber(np.flatnonzero(is_live).astype(np.int32), self._reader.id_bytes)
+            self._live.renumber(np.flatnonzero(is_live).astype(np.int32), self.reader.id_bytes)
             while self._live.renumber_some(len(names)):
                 pass
         self.details = details

@@ -38,7 +38,7 @@ from pubsub_cluster.coordinator.runner import TaskQueue
 from pubsub_cluster.coordinator.steps import Steps, awaited
 from pubsub_cluster.protocol.blocks import Block, Row
 
-STEP_ROWS, STEP_SIZE_BYTES = 256, 16 << 10
+STEP_ROWS, STEP_SIZE_BYTES = 256, 8 << 10
 REST_S_PER_ROW, RETRY_S = 1e-4, 1.0
 PARKED_S = 60.0  # between sweeps while timers are parked, since a validity begins without a change
 TASK_QUEUE = TaskQueue("sweep", name="alarms")
@@ -160,6 +160,7 @@ class Sweep:
             None, decision, unchanged_of(alerts, keys, at[:room]), keys, [], [], none, none
         )
         routed = self._clearings(queue, still_open, removed, matched)
+        yield None
         yield from self.timers.keep(matched, routed, plan._replace(rows=page.numbers))
         return room < len(at)
 

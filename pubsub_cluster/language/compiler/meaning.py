@@ -16,6 +16,12 @@ def meaning_of(form: NormalForm) -> bytes:
     return repr(sorted(sorted((tests[one >> 1], one & 1) for one in own) for own in form.clauses)).encode()
 
 
+def have_same_meaning(one: NormalForm, other: NormalForm) -> bool:
+    """Compare `meaning_of` two rules. Most edits change a bound, which is quicker to see."""
+    bounds = [{(test.attribute, test.lo, test.hi) for test in form.predicates} for form in (one, other)]
+    return one == other or (bounds[0] == bounds[1] and meaning_of(one) == meaning_of(other))
+
+
 def _text_of(predicate: Predicate) -> str:
     is_search = predicate.ignore_case and predicate.text_operator == "matches words"  # it keeps the capitals
     constants = [
