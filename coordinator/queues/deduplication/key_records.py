@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_KEY, Mask
+from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.alerts.ordering import NO_RANK
 from pubsub_cluster.alerts.transitions import SECONDS_MAX
 from pubsub_cluster.base.arrays import I8, U8
@@ -65,18 +65,20 @@ class KeyRecords:
 
     def _news_of(self, sharers: Sharers) -> Steps[list[News]]:
         keys, lateness = (yield from self._matched.keys_of(sharers.key)), self._lateness
-        every = np.arange(len(keys))
-        queue = np.full(len(keys), next(iter(sharers.queues.values()))[0], np.uint32)
-        own = ((keys != NO_KEY) & lateness.counts(queue, every)).nonzero()[0]
-        own = own[np.lexsort((lateness.places_of(queue, every)[own], keys[own]))]  # by key, as they count
+        number, own = next(iter(sharers.queues.values()))[0], keys.nonzero()[0]
+        if lateness.late:
+            own = own[lateness.counts(np.full(len(own), number, np.uint32), own)]
+        if any(sharers.queues):  # changes need each key's events together, as they count
+            own = own[np.lexsort((lateness.places_of(np.full(len(own), number, np.uint32), own), keys[own]))]
         distinct, key_idx = distinct_with_indices(keys[own])
         first = yield from self._newest.find(names := _names(sharers, distinct), self._now_s)
         is_unknown = first == NO_RANK
         first[is_unknown] = self._stamp
         for order, had_rank in lateness.had_ranks:
-            if queue[:1].tolist() and queue.item(0) in order.queues:
+            if number in order.queues:
                 first[key_idx[had_rank[own] & is_unknown[key_idx]]] = 0
-        self.entries.append(entries_of(names[is_unknown], first[is_unknown], SECONDS_MAX))
+        if is_unknown.any():
+            self.entries.append(entries_of(names[is_unknown], first[is_unknown], SECONDS_MAX))
         changes = {}
         for attribute in {one for watched in sharers.queues for one in watched}:
             values = (yield from self._matched.keys_of(attribute))[own].view(np.int64)

@@ -175,11 +175,12 @@ class QueueIntake:
         """Return the publisher's queues that deduplicate or, without `filters`, the others."""
         queues, tenant = self._queues, tenant_of(matched.publisher)
         count, named = queues.filtering_count(tenant), self.named(tenant, matched.catalogue)
+        count = count if filters else len(queues.of_tenant(tenant)) - count
+        of_all = [one.number for one in queues.taking_all(tenant) if one.filters == filters]
         return Takers(
-            count=count if filters else len(queues.of_tenant(tenant)) - count,
-            of_all=[]
-            if named
-            else [one.number for one in queues.taking_all(tenant) if one.filters == filters],
+            count=count,
+            of_all=[] if named else of_all,
+            selects=len(of_all) < count,
             routes=self._filtering if filters else self._routes,
             catalogue=matched.catalogue,
             owner_count=matched.owner_count,

@@ -41,13 +41,12 @@ class Routes:
 
     def of_owners(self, owner: I4, catalogue: CatalogueReader, owner_count: int) -> I4:
         """Return the route of each owner. Routes from earlier calls may no longer be valid."""
-        if self._revision != self._queues.revision:
-            self._revision = self._queues.revision
-            self._clear()
+        self._follow_queues()
         return self._of_owner.numbers(owner, catalogue, owner_count)
 
     def of_names(self, route: I4, named: RowSummaries, rows: I4, tenant: str, filters: bool) -> I4:
         """Return the whole route of some rows, given that of their owners: only queues that they name."""
+        self._follow_queues()
         pairs, at = distinct_with_indices(route.astype(np.int64) << 32 | named.queues.take(rows))
         for pair in pairs.tolist():
             if (tenant, pair) not in self._of_names:
@@ -82,6 +81,11 @@ class Routes:
         count = bounds[route + 1] - start
         members = np.frombuffer(self._members, np.uint32)[expand_slices(start, count)]
         return np.arange(len(route)).repeat(count), members
+
+    def _follow_queues(self) -> None:
+        if self._revision != self._queues.revision:
+            self._revision = self._queues.revision
+            self._clear()
 
     def _clear(self) -> None:
         self._of_owner.clear()

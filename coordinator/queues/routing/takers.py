@@ -38,6 +38,7 @@ class Takers(Struct):
     tenant: str
     filters: bool
     named: RowSummaries | None
+    selects: bool  # any of them selects owners
 
     @property
     def common_count(self) -> int | None:
@@ -53,6 +54,8 @@ class Takers(Struct):
     def of(self, rows: I4) -> tuple[I8, U4]:
         """Return each pair of an index into `rows` and a queue that takes that row, the indices ascending."""
         of_all = np.array(self.of_all, np.uint32)
+        if not self.of_all and self.count:
+            return self.routes.expand(self._routes_of(rows))
         index, queue = np.arange(len(rows)).repeat(len(of_all)), of_all[None].repeat(len(rows), 0).ravel()
         if not len(rows) or self.common_count is not None:
             return index, queue
@@ -71,9 +74,11 @@ class Takers(Struct):
         return takes
 
     def _routes_of(self, rows: I4) -> I4:
-        route = self.routes.of_owners(
-            self.catalogue.columns.owner.take(rows), self.catalogue, self.owner_count
-        )
+        route = np.zeros(len(rows), np.int32)
+        if self.selects:  # an owner's first look-up is slow
+            route = self.routes.of_owners(
+                self.catalogue.columns.owner.take(rows), self.catalogue, self.owner_count
+            )
         return (
             route
             if self.named is None
