@@ -20,6 +20,8 @@ _DIGIT = re.compile(r"\d")
 
 def check_date_format(date_format: str) -> None:
     """Raise `CallerError` for a format in which no date can be read, such as DD.MM.YYYY."""
+    if re.search("%[de]", date_format) and not re.search("%[YyG]", date_format):  # it would mean 1900
+        raise CallerError("the date format has a day but no year", seen=date_format, remedy="Add %Y or %y.")
     try:
         example = datetime(2026, 1, 31, tzinfo=UTC).strftime(date_format)
     except ValueError:

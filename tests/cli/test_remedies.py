@@ -11,7 +11,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from pubsub_cluster import CallerError
 from pubsub_cluster.cli.main import cli
+from pubsub_cluster.readers.dates import check_date_format
 
 RULE = "posted >= '2026-04-15'"
 FORMATS = ["%d.%m.%Y", "%m/%d/%Y", "%d/%m/%y", "%Y/%m/%d", "%d-%b-%Y", "%B %d, %Y", "%m/%d/%Y %I:%M %p"]
@@ -84,3 +86,8 @@ def test_names_in_another_case_get_one_note(name: str, text: str) -> None:
     assert first.stderr.count("case-sensitive") == 1 and "never matched" not in first.stderr
     second = run("match", "--rules", "rules.txt", "events", "--json", *suggested(first))
     assert len(second.stdout.splitlines()) == 2 and "Note" not in second.stderr
+
+
+def test_a_date_format_without_a_year_is_refused():
+    with pytest.raises(CallerError, match="a day but no year"):
+        check_date_format("%d.%m.")

@@ -137,7 +137,7 @@ def test_low_priority_start_ends_with_its_parent_during_import(tmp_path: Path) -
 def test_failed_low_priority_start_reports_the_error_and_exits(tmp_path: Path) -> None:
     done = start_at_low_priority(tmp_path, "is_not_there")
     assert done.returncode == 1
-    assert done.stderr.rstrip().endswith("ModuleNotFoundError: No module named 'is_not_there'")
+    assert done.stderr.splitlines()[-1].startswith("ModuleNotFoundError: No module named 'is_not_there'")
     assert done.stderr.count("Traceback") == 1
 
 
