@@ -27,7 +27,6 @@ REQUIRED = (
     "aiohttp>=3.14,<3.15",
     "yarl>=1.25",
     "pyyaml>=6.0",
-    "openpyxl>=3.1.5",
     "tzdata>=2026.6",
 )
 _HTTP = ("fastapi>=0.171", "httptools>=0.9", "uvloop>=0.24")

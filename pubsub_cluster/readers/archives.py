@@ -116,14 +116,16 @@ def _unpacked(file: IO[bytes], entry: zipfile.ZipInfo) -> Iterator[bytes]:
         raise zipfile.BadZipFile(f"Bad CRC-32 for file {entry.filename!r}")
 
 
-def is_workbook(archive: zipfile.ZipFile) -> bool:
-    """Return whether the archive is an Excel workbook in XML."""
-    if "xl/workbook.xml" in archive.NameToInfo or CONTENT_TYPES not in archive.NameToInfo:
-        return "xl/workbook.xml" in archive.NameToInfo
-    with open_member(archive, archive.getinfo(CONTENT_TYPES)) as file:
-        return (
-            _WORKBOOK_TYPE.search(b"".join(islice(read_chunks(file), CONTENT_TYPES_CHUNKS_MAX))) is not None
-        )
+def workbook_part(archive: zipfile.ZipFile) -> str | None:
+    """Return the name of the main part if the archive is an Excel workbook in XML."""
+    if "xl/workbook.xml" in archive.NameToInfo:
+        return "xl/workbook.xml"
+    if CONTENT_TYPES in archive.NameToInfo:
+        with open_member(archive, archive.getinfo(CONTENT_TYPES)) as file:
+            for tag in b"".join(islice(read_chunks(file), CONTENT_TYPES_CHUNKS_MAX)).split(b"<"):
+                if _WORKBOOK_TYPE.search(tag) and (name := re.search(rb"""PartName=["']/?([^"']+)""", tag)):
+                    return name[1].decode(errors="replace")
+    return None
 
 
 class _CheckedHeader(tarfile.TarInfo):

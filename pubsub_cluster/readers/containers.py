@@ -21,7 +21,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO, Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
-from pubsub_cluster.readers.archives import CONTENT_TYPES, is_workbook, open_member, open_zip, tar_entries
+from pubsub_cluster.readers.archives import CONTENT_TYPES, open_member, open_zip, tar_entries, workbook_part
 from pubsub_cluster.readers.compression import COMPRESSIONS, decompressed
 from pubsub_cluster.readers.framing import is_registry_json, without_registry_prefixes
 from pubsub_cluster.readers.streams import Stream, is_pipe, read_chunks, unreadable
@@ -203,7 +203,7 @@ class Unpacker:
             yield from self._unpack(inner, Stream(self._limited(content)), depth + 1)
         elif head.startswith((b"PK\x03\x04", b"PK\x05\x06")):
             with stream.random_access() as file, open_zip(file, is_packed=depth > 0) as archive:
-                if is_workbook(archive):
+                if workbook_part(archive):
                     file.seek(0)
                     yield place, Stream(read_chunks(file), file)
                     return

@@ -30,7 +30,7 @@ from pubsub_cluster.readers import ReadOptions
 from pubsub_cluster.readers.rules import file_kinds
 from tests.readers.reading import tarred, zipped
 from tests.support.rule_files import cloud_assembly
-from tests.support.workbooks import flat, rewritten, saved
+from tests.support.workbooks import flat, rewritten, saved, strict
 
 pytestmark = pytest.mark.long
 
@@ -99,6 +99,7 @@ TEXTS = OPEN_ENDED | CLOSED
 WORKBOOK = saved(Rules=ROWS)
 FILES = {name: text.encode() for name, text in TEXTS.items()} | {
     "rules.xlsx": WORKBOOK,
+    "strict.xlsx": rewritten(WORKBOOK, strict),
     "flat.xlsx": rewritten(WORKBOOK, flat),
     "rules.parquet": columnar(lambda table, file: parquet.write_table(table, file, row_group_size=2)),
     "rules.arrow": columnar(write_arrow),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import random
 import re
+import warnings
 import zipfile
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
@@ -17,7 +18,7 @@ from openpyxl.xml.constants import SHARED_STRINGS, SHEET_MAIN_NS
 
 from pubsub_cluster import read_subscriptions
 from pubsub_cluster.base.errors import WindowError
-from pubsub_cluster.readers.formats import workbook_file
+from pubsub_cluster.readers.formats import workbook_xml
 from tests.readers.reading import Read, zipped
 from tests.support.workbooks import flat, rewritten, saved, strict
 
@@ -49,14 +50,17 @@ def test_sheets_are_chosen_and_others_noted() -> None:
 
 
 def test_the_unpacked_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(workbook_file, "UNPACKED_SIZE_BYTES_MAX", 1_000)
+    monkeypatch.setattr(workbook_xml, "UNPACKED_SIZE_BYTES_MAX", 1_000)
     assert "too many bytes" in Read(saved(Data=[["a"], [1]])).errors
 
 
 def test_rows_do_not_count_as_held(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(workbook_file, "HELD_SIZE_BYTES_MAX", 200_000)
+    monkeypatch.setattr(workbook_xml, "HELD_SIZE_BYTES_MAX", 200_000)
     assert len(Read(by_hand("</row><row>".join([f"<c>{' ' * 1_000}<v>1</v></c>"] * 300))).events) == 300
-    for data in by_hand("</row>" + "<x/>" * 1_000 + "<row>"), by_hand("", strings="<si/>" * 20_000):
+    for data in (
+        merged([["a"], [1]], *(f"A{n}:B{n}" for n in range(2, 1_000))),
+        by_hand("", strings="<si/>" * 50_000),
+    ):
         assert "texts and styles" in Read(data).errors
 
 
@@ -64,25 +68,29 @@ def test_rows_do_not_count_as_held(monkeypatch: pytest.MonkeyPatch) -> None:
     ("cells", "message"),
     [
         ("<x>" * 100, "nested more than 64 deep"),
-        ("<x/>" * 100_000, "row, text or tag is too long"),
+        ("<c/>" * 20_000, "more than 18,278 cells"),
+        ("<c><v>" + "1" * (17 << 20), "row, text or tag is too long"),
+        ('<c r="' + "1" * (17 << 20), "row, text or tag is too long"),
         ('</row><row r="1048577">', "too many rows"),
     ],
-    ids=["depth", "elements", "rows"],
+    ids=["depth", "cells", "text", "tag", "rows"],
 )
 def test_limits_hold_before_the_xml_ends(cells: str, message: str) -> None:
-    assert message in Read(by_hand(cells + " " * 70_000 + "<")).errors
+    assert (
+        message
+        in Read(rewritten(by_hand("@"), lambda text: text.replace("@", cells + " " * 70_000 + "<"))).errors
+    )
 
 
-def test_a_strict_workbook_is_refused_with_a_remedy() -> None:
-    errors = Read(rewritten(saved(Data=[["a"], [1]]), strict)).errors
-    assert "Strict Open XML" in errors and "Save it as" in errors
+def empty_styles(text: str) -> str:
+    return text.replace('t="inlineStr"', 's="" t="inlineStr"').replace('t="s"', 's="" t="s"')
 
 
 def wrong_dimension(text: str) -> str:
     return re.sub('<dimension ref=".*?"', '<dimension ref="A1"', text)
 
 
-@pytest.mark.parametrize("change", [str, flat, wrong_dimension])
+@pytest.mark.parametrize("change", [str, strict, flat, empty_styles, wrong_dimension])
 @pytest.mark.parametrize("dates", ["1900", "1904", "iso"])
 def test_values_survive_each_way_of_saving(change: Callable[[str], str], dates: str) -> None:
     chance, book, file = random.Random(1), Workbook(iso_dates=dates == "iso"), io.BytesIO()
@@ -108,7 +116,7 @@ def by_hand(cells: str, *, calculation: str = "", strings: str = "", format_id: 
         "</row></sheetData>": f"</row><row>{cells}</row></sheetData>",
         "<calcPr .*?>": calculation,
         "</cellXfs>": f'<xf numFmtId="{format_id}"/></cellXfs>',
-        "</Types>": f'<Override PartName="/xl/texts.xml" ContentType="{SHARED_STRINGS}"/></Types>',
+        "</Types>": f'<Override PartName="/xl/sharedStrings.xml" ContentType="{SHARED_STRINGS}"/></Types>',
     }
 
     def change(text: str) -> str:
@@ -118,7 +126,7 @@ def by_hand(cells: str, *, calculation: str = "", strings: str = "", format_id: 
 
     file = io.BytesIO(rewritten(HEADER_ONLY, change))
     with zipfile.ZipFile(file, "a") as archive:
-        archive.writestr("xl/texts.xml", f'<sst xmlns="{SHEET_MAIN_NS}">{strings}</sst>')
+        archive.writestr("xl/sharedStrings.xml", f'<sst xmlns="{SHEET_MAIN_NS}">{strings}</sst>')
     return file.getvalue()
 
 
@@ -128,6 +136,9 @@ def by_hand(cells: str, *, calculation: str = "", strings: str = "", format_id: 
         (by_hand('<c t="s"><v>0</v></c>', strings="<si><t>x_x000D_\ny</t></si>"), "x\r\ny"),
         (by_hand('<c t="str"><f>A1</f><v>_xD83D__xDE00__xD83D_</v></c>'), "😀\ufffd"),
         (by_hand('<c t="inlineStr"><is><r><t>東</t></r><r><t>京</t></r></is></c>'), "東京"),
+        (by_hand('<c t="s"><v>0</v></c>', strings="<si><t>a_x005F_x1080_b</t></si>"), "a_x1080_b"),
+        (by_hand("<c><is><t>東京</t><rPh><t>トウ</t></rPh></is></c>"), "東京"),
+        (by_hand('<c t="d"><v>09:29:59.99999999997</v></c>'), "09:30:00"),
         (by_hand("<c><f>3*1.1</f><v>3.3000000000000003</v></c>"), 3.3),
         (by_hand("<c><v>1234567890123456789</v></c>"), 1234567890123456789),
         (by_hand("<c><f>1-1</f><v>0</v></c>"), 0),
@@ -157,8 +168,8 @@ def test_a_placeholder_is_not_taken_for_the_result_of_a_formula() -> None:
         ('Target="/xl/worksheets/sheet2.xml"', 'Target="/xl/other.xml"'),
         ("</worksheet>", ""),
         ("<worksheet", '<!DOCTYPE w [<!ENTITY a "b">]><worksheet'),
-        ("<row><c>", '<row r="1"><c>'),
-        ("<c><v>1", '<c r="B2"/><c r="A2"><v>1'),
+        ("<row><c>", '<row r="3"/><row r="2"><c>'),
+        ("sheetData", "other"),
         ("<c><v>1", '<c t="s"><v>1'),
         ("<c><v>1", '<c r="AAAAAAA2"><v>1'),
         ("<v>1", "<v>one"),
@@ -184,10 +195,56 @@ def test_a_formula_may_give_an_empty_text_beside_one_without_a_result() -> None:
 
 
 @pytest.mark.filterwarnings("error")
-def test_features_that_openpyxl_lacks_give_no_warning() -> None:
-    extension = '<extLst><ext uri="{CCE6A557-97BC-4b89-ADB6-D9C93CAAB3DF}"/></extLst></worksheet>'
-    read = Read(rewritten(by_hand("<c><v>1</v></c>"), lambda text: text.replace("</worksheet>", extension)))
-    assert (read.events, read.errors) == ([{"a": 1}], "")
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("</fills>", "<fill/></fills>"),
+        ("</fills>", "<fill><patternFill><extLst/></patternFill></fill></fills>"),
+        ('<family val="2"', '<family val="34"'),
+        ('<color theme="1"', '<color rgb="#333333"'),
+        ('<cellStyle name="Normal"', "<cellStyle"),
+        ('left="0.75"', 'left=""'),
+        ("</sheetData>", '</sheetData><autoFilter ref="1:1048576"/>'),
+        (
+            "</sheets>",
+            '</sheets><definedNames><definedName name="_xlnm.Print_Titles" localSheetId="1">'
+            "#N/A</definedName></definedNames>",
+        ),
+        ("</worksheet>", '<extLst><ext uri="x"><f>A1</f><row>7</row></ext></extLst></worksheet>'),
+    ],
+)
+def test_looks_do_not_decide_what_is_read(old: str, new: str) -> None:
+    plain = saved(Data=[["item", "price"], ["bike", 450]])
+    changed = rewritten(plain, lambda text: re.sub("<definedNames ?/>", "", text).replace(old, new))
+    read = Read(changed)
+    assert new.encode() in changed
+    assert (read.events, read.errors) == ([{"item": "bike", "price": 450}], "")
+
+
+@pytest.mark.parametrize("code", ['0" days; net"', "0*s", "[Red]0", r"0\h"])
+def test_the_text_of_a_format_makes_no_date(code: str) -> None:
+    assert Read(saved({"B2": code}, Data=[["a", "b"], ["x", 450]])).events == [{"a": "x", "b": 450}]
+
+
+def test_nan_is_a_missing_value() -> None:
+    read = Read(by_hand("<c><v>1</v></c><c><v>NaN</v></c>"))
+    assert (read.events, read.errors) == ([{"a": 1}], "") and "cell B2" in read.notes
+
+
+def test_reading_leaves_the_warning_filters_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    data = by_hand("<c><v>1</v></c>")
+    with monkeypatch.context() as patch:
+        for name in ("catch_warnings", "simplefilter", "filterwarnings"):
+            patch.delattr(warnings, name)
+        events = Read(data).events
+    assert events == [{"a": 1}]
+
+
+def test_pieces_of_a_row_are_joined_unless_they_share_a_column() -> None:
+    pieces = [(2, "A"), (2, "B"), (3, "B"), (3, "A"), (3, "A"), (3, "B"), (4, "A")]
+    rows = (f'</row><row r="{row}"><c r="{at}{row}"><v>{n}</v></c>' for n, (row, at) in enumerate(pieces))
+    events = Read(by_hand("".join(rows))).events
+    assert events == [{"a": 0, "b": 1}, {"a": 3, "b": 2}, {"a": 4, "b": 5}, {"a": 6}]
 
 
 def test_midnight_in_a_rule_is_that_date() -> None:
@@ -218,3 +275,12 @@ def test_a_merged_cell_holds_for_each_of_its_rows() -> None:
     rows = [["item", "fee"], ["a", 20], ["b"], ["c", 30], [], ["Total", 50]]
     read = Read(merged(rows, "B2:B3", "A4:A5", "B4:B5"))
     assert [(event["item"], event["fee"]) for event in read.events] == [("a", 20), ("b", 20), ("c", 30)]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_merges_are_found_across_pieces(encoding: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(workbook_xml, "_PIECE_BYTES", 21)
+    with zipfile.ZipFile(io.BytesIO(merged([["item", "fee"], ["a", 20], ["b"]], "B2:B3"))) as archive:
+        texts = {name: re.sub(r"<\?xml.*?>", "", archive.read(name).decode()) for name in archive.namelist()}
+    read = Read(zipped({name: text.encode(encoding) for name, text in texts.items()}))
+    assert [event["fee"] for event in read.events] == [20, 20]

@@ -7,12 +7,12 @@ hidden and empty sheets, and over covers without a table.
 
 from __future__ import annotations
 
+import zipfile
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from datetime import time, timedelta
 from functools import cached_property
-from itertools import chain, islice, repeat, takewhile
-from typing import Any, TypeAlias
+from itertools import chain, islice, takewhile
+from typing import TypeAlias
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.dialects.exports import Incomplete
@@ -20,19 +20,18 @@ from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.csv_dialect import SAMPLE_ROWS, CsvDialect, Row, dialect_of_rows
 from pubsub_cluster.readers.formats.csv_cells import SAMPLE_CELLS
 from pubsub_cluster.readers.formats.table_rows import NumberedRows, TableRows, check_header
-from pubsub_cluster.readers.formats.workbook_file import (
+from pubsub_cluster.readers.formats.workbook_cells import cell_text, number_format
+from pubsub_cluster.readers.formats.workbook_xml import (
     SPLIT_REMEDY,
     UNPACKED_SIZE_BYTES_MAX,
-    Book,
-    open_workbook,
-    parsing,
+    SheetPart,
+    StoredCell,
+    WorkbookXml,
+    damaged,
 )
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
 
-MARGIN_COLUMNS = 64
-"""How far to the right of a table its rows are searched for stray cells."""
 SHEETS_SHOWN_MAX = 10
-_ZERO = (0, time(), timedelta())  # as a number, and in the format of a date or a duration
 
 Choice: TypeAlias = Callable[[list["Sheet"]], tuple["Sheet", list["Sheet"]]]
 """Returns the sheet to read, and those that might have been meant."""
@@ -49,8 +48,9 @@ def is_workbook(head: bytes) -> bool:
 
 def read_workbook(source: Source, choose: Choice | None = None) -> Iterator[Block]:
     """Read one event per row of the sheet that the options name, or that `choose` picks."""
-    with source.stream.random_access() as file, open_workbook(file) as book:
-        sheets = [Sheet(source, book, i) for i in range(len(book.values.worksheets))]
+    with source.stream.random_access() as file, zipfile.ZipFile(file) as archive:
+        book = WorkbookXml(archive)
+        sheets = [Sheet(source, book, each) for each in book.sheets]
         sheet, candidates = choose(sheets) if choose else _event_sheet(source, sheets)
         others = [each.name for each in candidates if each is not sheet]
         if others and sheet.name != source.options.sheet:
@@ -88,14 +88,10 @@ class Sheet:
         The positions of the columns in which an error such as ``#REF!`` must not pass for an empty cell.
     """
 
-    def __init__(self, source: Source, book: Book, sheet_idx: int) -> None:
-        self._sheets = [each.worksheets[sheet_idx] for each in (book.values, book.formulas) if each]
-        for sheet in self._sheets:
-            sheet.reset_dimensions()  # some writers state too few rows or columns
-        self.name: str = self._sheets[0].title
-        self.is_visible: bool = self._sheets[0].sheet_state == "visible"
+    def __init__(self, source: Source, book: WorkbookXml, part: SheetPart) -> None:
+        self.name, self.is_visible = part.name, part.is_visible
         self.decisive_columns: set[int] = set()
-        self._source, self._book = source, book
+        self._source, self._book, self._part = source, book, part
         self._columns: list[int] = []  # the sheet's number of each column of the dialect
         self._stray: tuple[int, int] | None = None  # the row and column of a cell under no name
         self._merged: dict[int, tuple[int, str]] = {}  # by column, the last row and text of a merged cell
@@ -142,7 +138,7 @@ class Sheet:
 
         def flush() -> Iterator[Block]:
             kept = table.totals.without_totals(rows)  # in a total, a merged cell counts once
-            return self._source.blocks(table.cells.events([(line, whole[line]) for line, _ in kept]))
+            return self._source.blocks(table.cells.events([(line, whole[id(own)]) for line, own in kept]))
 
         for line, filled in self._rows(is_sample=False):
             if line < dialect.data_line:
@@ -158,7 +154,7 @@ class Sheet:
                 continue
             if table.fits(cells, line):
                 rows.append((line, own))
-                whole[line] = cells
+                whole[id(own)] = cells
                 size_bytes += width + sum(map(len, cells))
             if len(rows) >= 2 * SAMPLE_CELLS or size_bytes > LINE_SIZE_BYTES_MAX:
                 yield from flush()
@@ -183,47 +179,12 @@ class Sheet:
 
     def _rows(self, is_sample: bool) -> Iterator[tuple[int, dict[int, str]]]:
         """Yield the rows that are not empty, as texts by the number of their column."""
-        rows = self._parsed_rows(is_sample)
-        while True:
-            with parsing():
-                row = next(rows, None)
-            if row is None:
-                return
-            yield row
-
-    def _parsed_rows(self, is_sample: bool) -> Iterator[tuple[int, dict[int, str]]]:
-        from openpyxl.cell.read_only import EMPTY_CELL
-
-        from pubsub_cluster.readers.formats.workbook_cells import cell_text
-
-        width = None if is_sample else self._columns[-1] + MARGIN_COLUMNS
-        values, *others = (sheet.iter_rows(max_col=width) for sheet in self._sheets)
-        size_bytes, empty_row = 0, None
-        last_rows = {} if is_sample else self._last_merged_rows()
-        for line, (row, formulas) in enumerate(
-            zip(values, others[0] if others else repeat(()), strict=False), 1
-        ):
-            if row is empty_row:  # one object stands for all rows that the file leaves out
-                continue
-            stored = [cell for cell in row if cell is not EMPTY_CELL]
-            if not stored:
-                empty_row = row
-            cells: dict[int, str] = {}
-            for cell in stored:
-                text, formula = "", formulas[cell.column - 1] if formulas else EMPTY_CELL
-                if formula.data_type == "f" and not self._has_result(cell, line, is_sample):
-                    text = _Uncomputed(getattr(formula.value, "text", formula.value))  # an array has `text`
-                elif cell.value is not None:
-                    error = cell.value if cell.data_type == "e" else None
-                    try:
-                        text = "" if error else cell_text(cell, self._book.values.epoch)
-                    except OverflowError:
-                        error = "#VALUE!"
-                    if error and not is_sample:
-                        self._note_error(error, cell, line)
-                if text.strip():
-                    cells[cell.column] = text
-            row_bytes = len(row) + sum(map(len, cells.values()))
+        size_bytes, last_rows = 0, {} if is_sample else self._book.last_merged_rows(self._part)
+        if last_rows and (dialect := self.dialect):  # a merged title or name does not reach into the table
+            last_rows = {first: last for first, last in last_rows.items() if first[0] >= dialect.data_line}
+        for line, stored in self._book.rows(self._part):
+            cells = {at: text for at in stored if (text := self._text(stored[at], line, is_sample)).strip()}
+            row_bytes = len(cells) + sum(map(len, cells.values()))
             if last_rows:
                 self._merged = {at: held for at, held in self._merged.items() if held[0] >= line}
                 row_bytes += sum(len(text) for _, text in self._merged.values())
@@ -239,24 +200,32 @@ class Sheet:
             if cells:
                 yield line, cells
 
-    def _last_merged_rows(self) -> dict[tuple[int, int], int]:
-        """Return the last row of each merged cell below the header, by its first row and column."""
-        from openpyxl.worksheet.cell_range import CellRange
+    def _text(self, cell: StoredCell, line: int, is_sample: bool) -> str:
+        if cell.formula is not None and not self._has_result(cell, line, is_sample):
+            return _Uncomputed(f"={cell.formula}")
+        if not (value := cell.value):
+            return ""
+        if cell.kind != "e":
+            shape = number_format(self._book.number_formats.get(cell.style, 0))
+            try:
+                return cell_text(cell.kind, value, shape, self._book.counts_from_1904)
+            except OverflowError:
+                value = "#VALUE!"
+            except ValueError as error:
+                raise damaged(f"cell {_reference(line, cell.column)}: {error}") from None
+        if not is_sample:
+            self._note_error(value, cell, line)
+        return ""
 
-        # In read-only mode, openpyxl has neither the merged cells nor a public name of the sheet's part.
-        ranges = map(CellRange, self._book.merged[self._sheets[0]._worksheet_path])
-        first = self.dialect.data_line if self.dialect else 0
-        return {(one.min_row, one.min_col): one.max_row for one in ranges if one.min_row >= first}
-
-    def _note_error(self, value: str, cell: Any, line: int) -> None:
-        text = f"errors like {value} in cell {cell.coordinate} were read as missing values"
+    def _note_error(self, value: str, cell: StoredCell, line: int) -> None:
+        text = f"errors like {value} in cell {_reference(line, cell.column)} were read as missing values"
         if not self._is_decisive(cell, line):
             self._source.note(f"{text}.", topic="cell error")
         elif not self._has_gap:
             self._has_gap = True
             self._source.note(Incomplete(f"{text}, which drops or changes a rule. Correct or clear them."))
 
-    def _is_decisive(self, cell: Any, line: int) -> bool:
+    def _is_decisive(self, cell: StoredCell, line: int) -> bool:
         if not self.decisive_columns or self.dialect is None or line < self.dialect.header_line:
             return False
         # An error in the header may have replaced the name of such a column.
@@ -264,25 +233,27 @@ class Sheet:
             self._columns[i] == cell.column for i in self.decisive_columns
         )
 
-    def _has_result(self, cell: Any, line: int, is_sample: bool) -> bool:
+    def _has_result(self, cell: StoredCell, line: int, is_sample: bool) -> bool:
         """XlsxWriter, and so pandas, stores 0 for each formula unless the program gives it the result."""
-        if cell.value is None:
-            return bool(cell.data_type == "str")  # the result is an empty text
-        if cell.value not in _ZERO or cell.data_type == "b" or not self._book.asks_for_calculation:
+        if not cell.value:
+            return cell.kind == "str"  # the result is an empty text
+        if cell.value != "0" or cell.kind != "n" or not self._book.asks_for_calculation:
             self._has_results = True
         elif self._has_results and not is_sample:
             self._source.note(
-                f"formulas like that in cell {cell.coordinate} have the result 0, but may never have "
-                "been computed. Open the workbook in a spreadsheet program and save it.",
+                f"formulas like that in cell {_reference(line, cell.column)} have the result 0, but may "
+                "never have been computed. Open the workbook in a spreadsheet program and save it.",
                 topic="zero result",
             )
         return self._has_results
 
 
 def _reference(line: int, column: int) -> str:
-    from openpyxl.utils import get_column_letter
-
-    return f"{get_column_letter(column)}{line}"
+    letters = ""
+    while column:
+        column, letter_idx = divmod(column - 1, 26)
+        letters = chr(ord("A") + letter_idx) + letters
+    return f"{letters}{line}"
 
 
 def _trimmed(cell: str) -> str:

@@ -1,4 +1,4 @@
-"""Converts a cell of openpyxl to text, so that a sheet can be read like a CSV file.
+"""Converts the stored value of a workbook's cell to text, so that a sheet can be read like a CSV file.
 
 The stored value alone does not say what the user sees. The number format decides whether a date has a time of
 day, and whether a code has leading zeros. Numbers keep only the digits that Excel itself would show.
@@ -7,74 +7,110 @@ day, and whether a code has leading zeros. Numbers keep only the digits that Exc
 from __future__ import annotations
 
 import datetime
+import math
 import re
 from functools import lru_cache
-from typing import Any
+from typing import NamedTuple
 
-from openpyxl.utils.datetime import from_excel
-from openpyxl.utils.escape import unescape
-
-from pubsub_cluster.language.documents import repair_text
 from pubsub_cluster.readers.formats.csv_cells import NumberCell
 
 SIGNIFICANT_DIGITS = 15
 """Excel shows and exports no more, so ``=3*1.1`` is 3.3."""
 
-# The built-in East Asian and Thai formats of dates and times (ECMA-376, numFmt), which openpyxl lacks.
-_LOCAL_FORMATS = {
-    **dict.fromkeys((*range(27, 37), *range(50, 59), *range(71, 75), 78, 80, 81), "d"),
-    **dict.fromkeys((32, 33, 75, 76, 77), "h"),
-    79: "[h]",
+_DAY_MS = 86_400_000
+_DAY_ZERO, _DAY_ZERO_1904 = datetime.datetime(1899, 12, 30), datetime.datetime(1904, 1, 1)
+# ECMA-376, numFmt. Numbers from 27 to 36 and from 50 are East Asian and Thai; only their kind matters here.
+_BUILT_IN = {
+    **dict.fromkeys((*range(14, 18), *range(27, 37), *range(50, 59), *range(71, 75), 81), "d"),
+    **dict.fromkeys((*range(18, 23), 32, 33, 75, 76, 77), "h"),
+    **dict.fromkeys((45, 47, 78, 80), "s"),
+    **dict.fromkeys((46, 79), "[h]"),
 }
-_LITERAL = re.compile(r'"[^"]*"|[\\_*].|\[[^\[\]]*\]')
+_LITERAL = re.compile(r'"[^"]*"|[\\_*].|\[(?!(?:h+|m+|s+)\])[^\[\]]*\]')
 _ZERO_PADDED = re.compile(r"00[-0 ]*")
+_ISO_DURATION = re.compile(r"PT(?:(\d+)H)?(?:(\d+)M)?(?:([\d.]+)S)?")
 
 
-def cell_text(cell: Any, epoch: datetime.datetime) -> str:
-    """Return the text of a cell with a value; raise `OverflowError` for a date outside the calendar."""
-    value = cell.value
-    if isinstance(value, str):
-        if "_x" not in value:
-            return value
-        # Escapes such as _x000D_ stand for UTF-16 code units.
-        return repair_text(unescape(value))
-    if isinstance(value, bool):
-        return str(value).lower()
-    code = ""
-    if cell.has_style:
-        code = _LOCAL_FORMATS.get(cell.style_array.numFmtId, "")
-        if code and not cell.is_date:
-            value = from_excel(value, epoch, timedelta=code == "[h]")
-    has_hours, padding = _meaning(code or (cell.number_format if cell.has_style else ""))
-    if isinstance(value, int | float):
-        return _number(value, padding)
-    if isinstance(value, datetime.timedelta):
-        minutes, seconds = divmod(round(abs(total_s := value.total_seconds())), 60)
-        return f"{'-' * (total_s <= -0.5)}{minutes // 60}:{minutes % 60:02}:{seconds:02}"
-    if isinstance(value, datetime.datetime) and value.time() == datetime.time() and not has_hours:
-        value = value.date()
-    return str(value.isoformat())
+class NumberFormat(NamedTuple):
+    """What a number format says about the meaning of a value."""
+
+    is_date: bool
+    is_duration: bool
+    has_hours: bool
+    padding: str  # such as 000-0000, or empty
 
 
 @lru_cache(maxsize=1024)
-def _meaning(code: str) -> tuple[bool, str]:
-    """Return whether a number format shows hours, and its padding such as 000-0000."""
-    code = code[:255]  # Excel's limit
-    plain = code.replace("\\", "")
-    has_hours = "h" in _LITERAL.sub("", code.lower()).partition(";")[0]
-    return has_hours, plain if _ZERO_PADDED.fullmatch(plain) else ""
+def number_format(given: str | int) -> NumberFormat:
+    """Interpret the code of a custom format, or the number of a built-in one."""
+    code = (given if isinstance(given, str) else _BUILT_IN.get(given, ""))[:255]  # Excel's limit
+    tokens, plain = _LITERAL.sub("", code.lower()).partition(";")[0], code.replace("\\", "")
+    return NumberFormat(
+        is_date=re.search("[dmyhs]", tokens) is not None,
+        is_duration="[" in tokens,
+        has_hours="h" in tokens,
+        padding=plain if _ZERO_PADDED.fullmatch(plain) else "",
+    )
 
 
-def _number(value: int | float, padding: str) -> str:
+def cell_text(kind: str, value: str, shape: NumberFormat, counts_from_1904: bool) -> str:
+    """Return a cell's text. Raises `ValueError` for damage, and `OverflowError` for NaN or no date."""
+    if kind == "n":
+        if not math.isfinite(number := int(value) if value.lstrip("-").isdecimal() else float(value)):
+            raise OverflowError(value)
+        return _serial_date(number, shape, counts_from_1904) if shape.is_date else _number(number, shape)
+    if kind == "b":
+        return value if value in ("true", "false") else str(bool(int(value))).lower()
+    return _iso_date(value, shape) if kind == "d" else value
+
+
+def _number(value: int | float, shape: NumberFormat) -> str:
     if isinstance(value, float):
         if abs(value) < 10**SIGNIFICANT_DIGITS:
             value = float(f"{value:.{SIGNIFICANT_DIGITS}g}")
-        if value == int(value) and abs(value) < 2**53:
+        if value.is_integer() and abs(value) < 2**53:
             value = int(value)
-    if padding and isinstance(value, int) and value >= 0:
-        digits = list(str(value).zfill(padding.count("0")))
-        shown = [digits.pop() if sign == "0" else sign for sign in reversed(padding)]
+    if shape.padding and isinstance(value, int) and value >= 0:
+        digits = list(str(value).zfill(shape.padding.count("0")))
+        shown = [digits.pop() if sign == "0" else sign for sign in reversed(shape.padding)]
         return "".join([*digits, *reversed(shown)])
     cell = NumberCell(value)
     cell.number = value
     return cell
+
+
+def _serial_date(days: float, shape: NumberFormat, counts_from_1904: bool) -> str:
+    if shape.is_duration:
+        return _duration(days * 86_400)
+    whole, fraction = divmod(days, 1)
+    time = datetime.timedelta(milliseconds=round(fraction * _DAY_MS))
+    if whole == 0 and not time.days:
+        return (_DAY_ZERO + time).time().isoformat()
+    if not counts_from_1904 and 0 < days < 60:  # Excel counts a 29 February 1900
+        whole += 1
+    day_zero = _DAY_ZERO_1904 if counts_from_1904 else _DAY_ZERO
+    return _moment(day_zero + datetime.timedelta(days=whole) + time, shape)
+
+
+def _iso_date(value: str, shape: NumberFormat) -> str:
+    """Strict workbooks store dates and times as text, with rounding errors such as 09:29:59.9999999."""
+    if found := _ISO_DURATION.fullmatch(value):
+        hours, minutes, seconds = (float(each or 0) for each in found.groups())
+        return _duration(3600 * hours + 60 * minutes + seconds)
+    is_time = ":" in value[:4]
+    moment = datetime.datetime.fromisoformat(f"2000-01-01T{value.lstrip('T')}" if is_time else value)
+    rounded = datetime.timedelta(milliseconds=round(moment.microsecond / 1000))
+    moment = moment.replace(microsecond=0, tzinfo=None) + rounded
+    if is_time:
+        return moment.time().isoformat()
+    return _moment(moment, shape) if "T" in value else moment.date().isoformat()
+
+
+def _moment(moment: datetime.datetime, shape: NumberFormat) -> str:
+    is_day = moment.time() == datetime.time() and not shape.has_hours
+    return (moment.date() if is_day else moment).isoformat()
+
+
+def _duration(total_s: float) -> str:
+    minutes, seconds = divmod(round(abs(total_s)), 60)
+    return f"{'-' * (total_s <= -0.5)}{minutes // 60}:{minutes % 60:02}:{seconds:02}"
