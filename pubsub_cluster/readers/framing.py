@@ -86,9 +86,8 @@ def form_line(form: bytes) -> bytes:
     for name, values in fields.items():
         event[name] = values[0] if len(values) == 1 else values
         if isinstance(text := event[name], str):
-            numeral, unit = split_amount(text.strip())
+            numeral = split_amount(text.strip())[0]
             marks = marks_of(numeral)  # browsers and programs write a point, if the mark is ambiguous
-            number = parse_number(numeral, marks[0], unit) if marks else None
-            event[Further(name, NUMBER)] = number
+            event[Further(name, NUMBER)] = parse_number(numeral, marks[0]) if marks else None
             event[Further(name, TRUTH)] = TRUTH_VALUES.get(text.strip().lower())
     return line_of(Row.of(event))

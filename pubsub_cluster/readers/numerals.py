@@ -10,7 +10,6 @@ import math
 import re
 from collections import Counter
 from collections.abc import Iterable
-from decimal import Decimal
 
 AMBIGUOUS_NUMBER = re.compile(r"[-+]?[1-9][0-9]{0,2}[.,][0-9]{3}")
 """``1,234`` and ``1.234``: the mark may separate decimals or thousands."""
@@ -70,15 +69,14 @@ def split_amount(cell: str) -> tuple[str, str]:
     return (cell, "") if sign is None or is_article else (sign + digits, suffix or prefix)
 
 
-def parse_number(numeral: str, mark: str, unit: str = "") -> int | float | None:
-    """Return the finite number that `numeral` is with this decimal mark. 15% is 0.15, as in a workbook."""
+def parse_number(numeral: str, mark: str) -> int | float | None:
+    """Return the finite number that `numeral` is with this decimal mark."""
     if (found := _NUMBERS[mark].fullmatch(numeral)) is None:
         return None
     text = numeral.translate(_TO_PYTHON[mark])
-    if unit != "%" and not (found[1] or found[2]):
+    if not (found[1] or found[2]):
         return int(text)
-    number = float(Decimal(text).scaleb(-2) if unit == "%" else text)
-    return number if math.isfinite(number) else None
+    return number if math.isfinite(number := float(text)) else None
 
 
 def marks_of(numeral: str) -> str:

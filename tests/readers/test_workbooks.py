@@ -284,3 +284,22 @@ def test_merges_are_found_across_pieces(encoding: str, monkeypatch: pytest.Monke
         texts = {name: re.sub(r"<\?xml.*?>", "", archive.read(name).decode()) for name in archive.namelist()}
     read = Read(zipped({name: text.encode(encoding) for name, text in texts.items()}))
     assert [event["fee"] for event in read.events] == [20, 20]
+
+
+@pytest.mark.parametrize(
+    ("code", "shown"),
+    [
+        *((code, [7, 95.5, 100]) for code in ("0%", "0.00%", "#,##0.0 %;[Red]-0.0 %")),
+        *((code, [0.07, 0.955, 1]) for code in ('0.00"%"', r"0.00\%", "0.00_%")),
+    ],
+)
+def test_a_percentage_is_read_as_it_is_shown(code: str, shown: list[float]) -> None:
+    rows: list[list[Any]] = [["device", "battery"], ["a", 0.07], ["b", 0.955], ["c", 1]]
+    data = saved(dict.fromkeys(["B2", "B3", "B4"], code), Data=rows)
+    assert [event["battery"] for event in Read(data).events] == shown
+
+
+@pytest.mark.parametrize("options", [{}, {"text_columns": "*"}])
+def test_percentages_agree_with_their_csv_export(options: dict[str, Any]) -> None:
+    data = saved({"B2": "0%", "B3": "0.0%"}, Data=[["device", "battery"], ["a", 0.07], ["b", 0.955]])
+    assert Read(data, **options).events == Read("device,battery\na,7%\nb,95.5%\n", **options).events

@@ -316,7 +316,7 @@ class CellReader:
             if not self._knows_rules:
                 self._source.note(f"{error.condition}, so {cell!r} is only text. {error.remedy}", column.name)
             return None
-        number = parse_number(numeral, mark, unit)
+        number = parse_number(numeral, mark)
         is_whole = column.domain == "integer" and isinstance(number, float) and number.is_integer()
         return int(number or 0) if is_whole else number
 
@@ -357,8 +357,6 @@ class CellReader:
                 f"column {column.name!r} may hold a spreadsheet's day numbers, like {numbers[0]}. "
                 "To compare them as dates, save them like 2026-01-31."
             )
-        elif numbers[0].endswith("%"):
-            self._source.note(f"column {column.name!r} has percentages, which are fractions: 15% is 0.15.")
 
     def _note_misfit(self, column: Column, cell: str, line: int) -> None:
         if column.kind in (Kind.DATE, Kind.TIMESTAMP) and formats_of(cell):

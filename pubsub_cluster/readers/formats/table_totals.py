@@ -146,9 +146,8 @@ class Totals:
             return None
         if (stored := getattr(cell, "number", None)) is not None:
             return float(stored)
-        numeral, unit = split_amount(cell.strip())
-        marks = marks_of(numeral)
-        return parse_number(numeral, marks if len(marks) == 1 else self._columns[idx].decimal or ".", unit)
+        marks = marks_of(numeral := split_amount(cell.strip())[0])
+        return parse_number(numeral, marks if len(marks) == 1 else self._columns[idx].decimal or ".")
 
 
 def _labelled(column: Any) -> list[int]:

@@ -1,7 +1,7 @@
 """Converts the stored value of a workbook's cell to text, so that a sheet can be read like a CSV file.
 
 The stored value alone does not say what the user sees. The number format decides whether a date has a time of
-day, and whether a code has leading zeros. Numbers keep only the digits that Excel itself would show.
+day, whether a code has leading zeros, and whether 0.95 is 95%. Numbers keep only Excel's own digits.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ _BUILT_IN = {
     **dict.fromkeys((*range(18, 23), 32, 33, 75, 76, 77), "h"),
     **dict.fromkeys((45, 47, 78, 80), "s"),
     **dict.fromkeys((46, 79), "[h]"),
+    **dict.fromkeys((9, 10, 67, 68), "%"),
 }
 _LITERAL = re.compile(r'"[^"]*"|[\\_*].|\[(?!(?:h+|m+|s+)\])[^\[\]]*\]')
 _ZERO_PADDED = re.compile(r"00[-0 ]*")
@@ -37,6 +38,7 @@ class NumberFormat(NamedTuple):
     is_date: bool
     is_duration: bool
     has_hours: bool
+    is_percent: bool
     padding: str  # such as 000-0000, or empty
 
 
@@ -49,6 +51,7 @@ def number_format(given: str | int) -> NumberFormat:
         is_date=re.search("[dmyhs]", tokens) is not None,
         is_duration="[" in tokens,
         has_hours="h" in tokens,
+        is_percent="%" in tokens,
         padding=plain if _ZERO_PADDED.fullmatch(plain) else "",
     )
 
@@ -56,7 +59,8 @@ def number_format(given: str | int) -> NumberFormat:
 def cell_text(kind: str, value: str, shape: NumberFormat, counts_from_1904: bool) -> str:
     """Return a cell's text. Raises `ValueError` for damage, and `OverflowError` for NaN or no date."""
     if kind == "n":
-        if not math.isfinite(number := int(value) if value.lstrip("-").isdecimal() else float(value)):
+        number = int(value) if value.lstrip("-").isdecimal() else float(value)
+        if not math.isfinite(number := number * 100 if shape.is_percent else number):
             raise OverflowError(value)
         return _serial_date(number, shape, counts_from_1904) if shape.is_date else _number(number, shape)
     if kind == "b":
@@ -74,7 +78,7 @@ def _number(value: int | float, shape: NumberFormat) -> str:
         digits = list(str(value).zfill(shape.padding.count("0")))
         shown = [digits.pop() if sign == "0" else sign for sign in reversed(shape.padding)]
         return "".join([*digits, *reversed(shown)])
-    cell = NumberCell(value)
+    cell = NumberCell(f"{value}%" if shape.is_percent else value)
     cell.number = value
     return cell
 
