@@ -205,3 +205,21 @@ def test_only_a_label_that_adds_up_needs_the_row_reader(monkeypatch: pytest.Monk
         assert (block.table is not None) == (len(read.events) == 7)
         kinds.add(block.table is None)
     assert len(kinds) == 2
+
+
+@pytest.mark.usefixtures("parser")
+@pytest.mark.parametrize(
+    "keys", [("2026-03-05T10:00:00Z", "2026-03-05T10:15:00Z"), ("web1", "web2"), (1001, 1002)]
+)
+def test_a_row_with_an_identifying_value_is_no_total(keys: tuple[Any, ...]) -> None:
+    phases = {"L1": 400, "L2": 300, "L3": 500, "Total": 1200}
+    rows = "".join(f"{key},{phase},{watts}\n" for key in keys for phase, watts in phases.items())
+    for foot in ("", ",Total,2400\n", "-,Total,2400\n", "Grand Total,Total,2400\n"):
+        read = Read(f"key,phase,watts\n{rows}{foot}", "e.csv")
+        assert [event["phase"] for event in read.events] == [*phases] * 2
+
+
+@pytest.mark.usefixtures("parser")
+def test_text_after_the_label_identifies_a_row_and_an_index_does_not() -> None:
+    assert len(Read("kind,mb,host\nused,40,a\nfree,70,a\ntotal,110,a\n", "e.csv").events) == 3
+    assert len(Read(",item,price\n0,lamp,40\n1,desk,70\n2,Total,110\n", "e.csv").events) == 2

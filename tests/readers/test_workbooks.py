@@ -303,3 +303,13 @@ def test_a_percentage_is_read_as_it_is_shown(code: str, shown: list[float]) -> N
 def test_percentages_agree_with_their_csv_export(options: dict[str, Any]) -> None:
     data = saved({"B2": "0%", "B3": "0.0%"}, Data=[["device", "battery"], ["a", 0.07], ["b", 0.955]])
     assert Read(data, **options).events == Read("device,battery\na,7%\nb,95.5%\n", **options).events
+
+
+def test_a_merged_text_identifies_a_total() -> None:
+    rows: list[list[Any]] = [
+        ["host", "kind", "mb"],
+        ["a", "used", 40],
+        [None, "free", 70],
+        [None, "Total", 110],
+    ]
+    assert [event["host"] for event in Read(merged(rows, "A2:A4")).events] == ["a"] * 3

@@ -1,7 +1,7 @@
 """Finds the rows of totals and subtotals in a table, so that they are not matched as events.
 
 A label is not proof, because a firm may be named Total. A row therefore counts as a total only if it is
-labelled so and its numbers also add up.
+labelled so, its numbers add up, and nothing else identifies it, as a time does a meter's reading.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from contextlib import suppress
 from itertools import islice, pairwise, zip_longest
 from typing import Any, TypeAlias
 
-from pubsub_cluster.readers.formats.csv_cells import Column, NumberCell
+from pubsub_cluster.readers.formats.csv_cells import MISSING, Column, NumberCell
 from pubsub_cluster.readers.numerals import marks_of, parse_number, split_amount
 from pubsub_cluster.readers.source import Source
 
@@ -50,11 +50,11 @@ class Totals:
         labels = set(filter(_find_label, firsts))
         places = [i for i, (_, cells) in enumerate(rows) if labels and labels & {*cells[:_LABEL_COLUMNS]}]
         groups = [self._summed(rows[a + 1 : b]) for a, b in pairwise([-1, *places, len(rows)])]
-        dropped = set(self._total_lines([rows[i] for i in places], groups))
+        dropped = {line for line, is_foot in self._sum_lines([rows[i] for i in places], groups) if is_foot}
         return [row for row in rows if row[0] not in dropped] if dropped else rows
 
     def takes(self, table: Any, lines: Sequence[int]) -> bool:
-        """Add the rows of an Arrow table, unless one of them is a total."""
+        """Add the rows of an Arrow table, unless one of them is labelled and adds up."""
         if not self._is_active:
             return True
         arrays = {idx: table[column.name] for idx, column in self._columns.items()}
@@ -68,30 +68,38 @@ class Totals:
             # Only the columns in which these rows have numbers can decide.
             used = {idx: arrays[idx] for idx in arrays if any(self._amount(one, idx) for one in cells[idx])}
             groups = [self._summed_arrays(used, a + 1, b) for a, b in pairwise([-1, *places, len(table)])]
-            if any(self._total_lines(rows, groups)):
+            if any(self._sum_lines(rows, groups)):
                 self._sums = before
                 return False
         self._sums = _plus(before, self._summed_arrays(arrays, 0, len(table)))
         return True
 
-    def _total_lines(self, labelled: NumberedRows, groups: list[_Sums]) -> Iterator[int]:
-        """Add labelled rows and the groups around them, and yield the lines of totals instead."""
+    def _sum_lines(self, labelled: NumberedRows, groups: list[_Sums]) -> Iterator[tuple[int, bool]]:
+        """Add rows and groups. Instead of adding a sum, yield its line and whether it is only a total."""
         below = [sum(each) for each in zip(*groups, strict=True)]
         for (line, cells), (before, after) in zip(labelled, pairwise(groups), strict=True):
             self._sums, below = _plus(self._sums, before), _plus(below, before, -1)
             label_idx = next(at for at, cell in enumerate(cells) if _find_label(cell))
             above = [_plus(self._sums, start, -1) for start in (self._zero, *self._starts)]
+            is_foot = False
             if self._adds_up(cells, label_idx, [*above, after, below]):
-                yield line  # before the row is recorded, because `takes` stops here
+                is_foot = not any(self._identifies(cell, i, label_idx) for i, cell in enumerate(cells))
+                yield line, is_foot  # before the row is recorded, because `takes` stops here
                 self._starts.append(self._sums)
+            else:
+                self._sums = _plus(self._sums, self._summed([(line, cells)]))
+            if is_foot:
                 text = f"rows of totals were skipped, the first on line {line}. --text '*' keeps them."
                 self._source.note(text, "totals")
-                continue
-            self._sums = _plus(self._sums, self._summed([(line, cells)]))
-            if _is_bare_label(label := cells[label_idx]):
-                text = f"line {line} has {label!r} but is not the sum of other rows, so it is an event."
+            elif _is_bare_label(label := cells[label_idx]):
+                text = f"line {line} has {label!r} but is not just the sum of other rows, so it is an event."
                 self._source.note(text, "no totals")
         self._sums = _plus(self._sums, groups[-1])
+
+    def _identifies(self, cell: str, idx: int, label_idx: int) -> bool:
+        """A total has only its label, and numbers after it."""
+        is_filled = idx in self._columns and cell.strip() not in MISSING and not _find_label(cell)
+        return is_filled and (idx < label_idx or self._amount(cell, idx) is None)
 
     def _summed_arrays(self, arrays: dict[int, Any], start: int, stop: int) -> _Sums:
         import pyarrow as pa

@@ -18,7 +18,7 @@ from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.csv_dialect import SAMPLE_ROWS, CsvDialect, Row, dialect_of_rows
-from pubsub_cluster.readers.formats.csv_cells import SAMPLE_CELLS
+from pubsub_cluster.readers.formats.csv_cells import SAMPLE_CELLS, NumberCell
 from pubsub_cluster.readers.formats.table_rows import NumberedRows, TableRows, check_header
 from pubsub_cluster.readers.formats.workbook_cells import cell_text, number_format
 from pubsub_cluster.readers.formats.workbook_xml import (
@@ -137,7 +137,7 @@ class Sheet:
         size_bytes = 0
 
         def flush() -> Iterator[Block]:
-            kept = table.totals.without_totals(rows)  # in a total, a merged cell counts once
+            kept = table.totals.without_totals(rows)  # in a total, a merged number counts once
             return self._source.blocks(table.cells.events([(line, whole[id(own)]) for line, own in kept]))
 
         for line, filled in self._rows(is_sample=False):
@@ -150,6 +150,7 @@ class Sheet:
             own = cells = [filled.get(at, "") for at in self._columns]
             if self._merged:
                 cells = [filled.get(at) or self._merged.get(at, (0, ""))[1] for at in self._columns]
+                own = [a if type(b) is NumberCell else b for a, b in zip(own, cells, strict=True)]
             if not self._is_computed(cells, line, dialect):
                 continue
             if table.fits(cells, line):
