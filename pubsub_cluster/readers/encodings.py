@@ -35,7 +35,7 @@ def to_utf8(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
     """Convert chunks. Invalid bytes stay invalid, so that only their own record has to be refused."""
     try:
         for text in codecs.iterdecode(chunks, encoding, _KEEP_INVALID):
-            yield text.encode(errors="surrogatepass")
+            yield text.encode(errors="surrogateescape")
     except UnicodeError as error:
         raise EventError(f"the file is not {encoding}: {error}", remedy="Check --encoding.") from None
 

@@ -149,7 +149,7 @@ class Source:
         if any(rest):
             yield b"".join(rest)
 
-    def line_blocks(self) -> Iterator[Block]:
+    def line_blocks(self, checks_bytes: bool = True) -> Iterator[Block]:
         """Yield the lines as they arrive, with their carriage returns; report too long and invalid ones."""
         number = 1
         for text in self.whole_lines():
@@ -158,7 +158,7 @@ class Source:
                 number += 1
                 continue
             lines, start = text.split(b"\n"), 0
-            for i, line in enumerate(() if invalid_line(text) is None else lines):
+            for i, line in enumerate(lines if checks_bytes and invalid_line(text) is not None else ()):
                 if invalid_line(line) is not None:
                     if start < i:
                         yield self.block(range(number + start, number + i), lines[start:i])
@@ -194,9 +194,9 @@ class Source:
         if failure is not None:
             raise failure
 
-    def parsed_lines(self, parse: Parse) -> Iterator[Block]:
-        """Read a format with one event per line."""
-        for block in self.line_blocks():
+    def parsed_lines(self, parse: Parse, checks_bytes: bool = True) -> Iterator[Block]:
+        """Read a format with one event per line. Without `checks_bytes`, `parse` gets invalid ones too."""
+        for block in self.line_blocks(checks_bytes):
             yield from self.blocks(self.parsed(block.numbered(), parse))
 
     def parsed(self, texts: Iterable[tuple[int, bytes]], parse: Parse) -> Iterator[tuple[int, Any]]:

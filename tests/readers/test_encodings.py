@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 from pathlib import Path
+from typing import Any
 
 import pytest
 from click.testing import CliRunner
@@ -71,3 +72,19 @@ def test_match_applies_the_option_to_rules_that_are_not_utf8(tmp_path: Path, enc
     arguments = ["--json", "--rules", str(tmp_path / "rules.txt"), "--encoding", "cp1251", "-"]
     result = CliRunner().invoke(match, arguments, "city,n\n Казань,1\n".encode("cp1251"))
     assert result.exit_code == 0 and '"rule_id"' in result.stdout
+
+
+@pytest.mark.parametrize("encoding", [None, "cp1252"])
+@pytest.mark.parametrize(
+    ("line", "name", "options"),
+    [
+        (b"Jan 12 06:25:43 web1 sshd[812]: %b", "message", {}),
+        (b'192.0.2.1 - - [05/Jan/2026:10:00:01 +0000] "GET / HTTP/1.1" 200 1 "-" "%b"', "cs-user-agent", {}),
+        (b"%b", "message", {"format": "text"}),
+    ],
+)
+def test_a_stray_byte_in_a_log_is_replaced(
+    line: bytes, name: str, options: Any, encoding: str | None
+) -> None:
+    read = Read(b"\n".join(line % user for user in (b"root", b"ren\x81e")), encoding=encoding, **options)
+    assert ([event[name] for event in read.events], read.errors) == (["root", "ren\ufffde"], "")

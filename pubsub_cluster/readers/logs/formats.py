@@ -78,7 +78,7 @@ def _read_xml(source: Source) -> Iterator[Block]:
         # The next start tag may be split between two chunks.
         rest = pieces.pop() if pieces and _XML_END not in pieces[-1] else data[-len("<Event") :]
         texts = ((next(numbers), b"".join(piece.partition(_XML_END)[:2])) for piece in pieces)
-        events = source.parsed(texts, partial(_event, source, from_xml, "XML"))
+        events = source.parsed(texts, partial(_event, from_xml, "XML"))
         yield from source.blocks(events, has_line_numbers=False)
         if len(rest) > LINE_SIZE_BYTES_MAX:
             source.bad(next(numbers), too_long("event"))
@@ -88,14 +88,11 @@ def _read_xml(source: Source) -> Iterator[Block]:
 
 
 def _read_lines(parse: LineParser, what: str, source: Source) -> Iterator[Block]:
-    return source.parsed_lines(partial(_event, source, parse, what))
+    return source.parsed_lines(partial(_event, parse, what), checks_bytes=False)
 
 
-def _event(source: Source, parse: LineParser, what: str, data: bytes) -> Event | None:
-    try:
-        event = parse(text := data.decode().rstrip("\r"))
-    except UnicodeDecodeError:
-        raise source.not_text("the event") from None
+def _event(parse: LineParser, what: str, data: bytes) -> Event | None:
+    event = parse(text := data.decode(errors="replace").rstrip("\r"))  # a log mixes its senders' encodings
     if event is None:
         remedy = "To search the lines as they are, use --input-format text."
         raise EventError(f"the line is not {what}", seen=text[:80], remedy=remedy)
