@@ -91,3 +91,12 @@ def test_ecs_fields_are_restored(event_id: int, ecs: dict[str, Any], fields: dic
     winlog = {"channel": "Microsoft-Windows-Sysmon/Operational", "event_id": event_id}
     event = unwrapped({"_index": "logs", "_source": {"winlog": winlog, **ecs}})
     assert {name: event.get(name) for name in fields} == fields
+
+
+def test_evtx_is_read_past_damage_without_a_warning_filter(monkeypatch: pytest.MonkeyPatch) -> None:
+    pytest.importorskip("evtx")
+    data = (WINDOWS / "native.evtx").read_bytes()
+    with monkeypatch.context() as patch:
+        patch.delattr("warnings.catch_warnings")
+        events, bad = read(data[:4_700] + b"\xff" * 20 + data[4_720:])
+    assert events == read(data)[0][1:] and [each.line for each in bad] == [1]

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-import warnings
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import count
@@ -47,18 +46,15 @@ def _evtx_records(source: Source) -> Iterator[tuple[int, Event]]:
         size_bytes = file.seek(0, os.SEEK_END)
         file.seek(0)
         try:
-            records = PyEvtxParser(file, number_of_threads=1, indent=False, skip_errors=True).records_json()
-            for number in count(1):
-                with warnings.catch_warnings(
-                    record=True, action="always", category=RuntimeWarning
-                ) as skipped:
-                    record = next(records, None)
-                for warning in skipped:
-                    source.bad(number, EventError(f"damaged EVTX data was skipped: {warning.message}"))
-                if record is None:
+            records = PyEvtxParser(file, number_of_threads=1, indent=False).records_json()
+            for number in range(1, size_bytes):  # ends even if an error repeats
+                try:
+                    tree = as_object(parse_line(next(records)["data"].encode()))
+                    yield number, from_tree(as_object(tree.get("Event")))
+                except RuntimeError as error:  # the parser goes on behind the damage
+                    source.bad(number, EventError(f"damaged EVTX data was skipped: {error}"))
+                except StopIteration:
                     break
-                tree = as_object(parse_line(record["data"].encode()))
-                yield number, from_tree(as_object(tree.get("Event")))
         except (RuntimeError, OSError) as error:
             raise EventError(f"the EVTX file is damaged: {error}", remedy="Export the log again.") from None
     chunk_count = int.from_bytes(source.head[_EVTX_CHUNK_COUNT], "little")
