@@ -48,6 +48,8 @@ _COMPRESSION_SUFFIX = re.compile(r"\.(gz|bz2|xz|zstd?)$", re.IGNORECASE)
 _METADATA = re.compile(r"(^|/)(__MACOSX/|\.git/|\._[^/]*$|\.DS_Store$|\.[^/]*\.crc$|_SUCCESS$|~\$.*\.xls.$)")
 TABLE_LOGS = {"_delta_log": "delta", ".hoodie": "hudi"}
 """The folders in which table formats record which of their files still count."""
+_TABLE_PATHS = {f"/{log}/": form for log, form in TABLE_LOGS.items()}
+_TABLE_PATHS[r"/metadata/[^/]*\.metadata\.json$"] = "iceberg"
 _OFFICE = {
     "xl/workbook.bin": "a binary Excel workbook",
     CONTENT_TYPES: "an Office document",
@@ -123,23 +125,23 @@ def _walk(
         elif above and path.is_symlink():
             raise UnsupportedFormatError("a link to a folder", "Name it to read it.")
         else:
-            _refuse_table(path)
+            _refuse_table(f"{log}/" for log in TABLE_LOGS if (path / log).is_dir())
+            _refuse_table(f"metadata/{each.name}" for each in path.glob("metadata/*.metadata.json"))
             children = sorted(path.iterdir())
             for child in select(path, children) if select else children:
                 if not _METADATA.search(child.name + "/" * child.is_dir()):
                     yield from _walk(child, (*above, path), on_failure, select)
 
 
-def _refuse_table(folder: Path) -> None:
-    """Refuse the folder of a table, whose files also hold rows that were deleted or never committed."""
-    forms = [form for log, form in TABLE_LOGS.items() if (folder / log).is_dir()]
-    if any(folder.glob("metadata/*.metadata.json")):
-        forms.append("iceberg")
-    if forms:
-        raise EventError(
-            f"this {forms[0].title()} table cannot be read as files, which include deleted rows",
-            remedy="Use `pubsub-cluster pipeline`, or export the table to Parquet.",
-        )
+def _refuse_table(names: Iterable[str]) -> None:
+    """Refuse the files of a table, which also hold rows that were deleted or never committed."""
+    for name in names:
+        for pattern, form in _TABLE_PATHS.items():
+            if re.search(pattern, "/" + name.replace("\\", "/")):
+                raise EventError(
+                    f"this {form.title()} table cannot be read as files, which include deleted rows",
+                    remedy="Use `pubsub-cluster pipeline` on its folder, or export the table to Parquet.",
+                )
 
 
 def _printable(name: str) -> str:
@@ -210,13 +212,19 @@ class Unpacker:
                 for marker, what in _OFFICE.items():
                     if marker in archive.NameToInfo:
                         raise UnsupportedFormatError(what)
+                _refuse_table(archive.namelist())
                 listed = archive.infolist()
                 members = ((each.filename, each) for each in listed if each.file_size or not each.is_dir())
                 yield from self._members(place, members, partial(open_member, archive), depth)
         elif head[257:263] in (b"ustar\0", b"ustar ") and b"\0" in head[:257]:
-            entries = tar_entries(io.BufferedReader(stream))
-            files = ((entry.name, (tar, entry)) for tar, entry in entries if not entry.isdir())
-            yield from self._members(place, files, lambda pair: _open_entry(*pair), depth)
+            # A table's log may follow its rows. Other tar files are read as they arrive, in one pass.
+            may_be_table = b".parquet" in head
+            with stream.random_access() if may_be_table else io.BufferedReader(stream) as file:
+                if may_be_table:
+                    _refuse_table(entry.name for _, entry in tar_entries(file))
+                    file.seek(0)
+                files = ((entry.name, (tar, entry)) for tar, entry in tar_entries(file) if not entry.isdir())
+                yield from self._members(place, files, lambda pair: _open_entry(*pair), depth)
         elif is_registry_json(head):
             yield place, Stream(without_registry_prefixes(stream.chunks()))
         else:
@@ -232,6 +240,7 @@ class Unpacker:
         for name, member in members:
             if _METADATA.search(name):
                 continue
+            _refuse_table([name])
             path = PurePosixPath(_printable(name))
             outer = "" if archive.is_named else f"{archive.folder}{archive.name}/"
             folder = outer + "".join(f"{part}/" for part in path.parts[:-1] if part != "/")
