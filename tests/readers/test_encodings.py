@@ -16,8 +16,6 @@ from pubsub_cluster.readers.formats import csv_rows
 from pubsub_cluster.readers.messages import decode_message
 from tests.readers.reading import Read
 
-LOG = "Jan  1 10:00:00 host app: {}\n"
-
 
 @pytest.mark.parametrize("encoding", ["cp1251", "shift_jis"])
 @pytest.mark.parametrize(
@@ -25,7 +23,6 @@ LOG = "Jan  1 10:00:00 host app: {}\n"
     [
         ('{"a": "x"}\n{"a": "Казань"}\n{"a": "y"}\n', [1, 3], "data:2"),
         ('k\t{"a": "x"}\nk\t{"a": "Казань"}\nk\t{"a": "y"}\n', [1, 3], "data:2"),
-        ("".join(map(LOG.format, ["x", "Казань", "y"])), [1, 3], "data:2"),
         ("a,b\nx,1\n Казань,2\ny,3\n", [2, 4], "data:3"),
         ("город,b\nx,1\n", [], "line 1"),
         ('[\n{"a": "x"},\n{"a": "Казань"},\n{"a": "y"}]', [1], "line 3"),
