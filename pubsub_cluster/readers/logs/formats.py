@@ -49,12 +49,12 @@ def _evtx_records(source: Source) -> Iterator[tuple[int, Event]]:
             records = PyEvtxParser(file, number_of_threads=1, indent=False).records_json()
             for number in range(1, size_bytes):  # ends even if an error repeats
                 try:
-                    tree = as_object(parse_line(next(records)["data"].encode()))
+                    if (record := next(records, None)) is None:
+                        break
+                    tree = as_object(parse_line(record["data"].encode()))
                     yield number, from_tree(as_object(tree.get("Event")))
                 except RuntimeError as error:  # the parser goes on behind the damage
                     source.bad(number, EventError(f"damaged EVTX data was skipped: {error}"))
-                except StopIteration:
-                    break
         except (RuntimeError, OSError) as error:
             raise EventError(f"the EVTX file is damaged: {error}", remedy="Export the log again.") from None
     chunk_count = int.from_bytes(source.head[_EVTX_CHUNK_COUNT], "little")
