@@ -40,10 +40,11 @@ def only_read(path: str) -> None:
     python("-c", f"path = {path!r}\n{READERS[path.partition('.')[2]]}")
 
 
-def _write_events(kind: str, events: list[Fields]) -> str:
+def write_events(kind: str, events: list[Fields]) -> str:
+    """Write events as a file of one kind in the current folder, and return its name."""
     path, rows = Path(f"events.{kind}"), (list(one) for one in (events[0], *map(dict.values, events)))
     if kind.endswith(".gz"):
-        path.write_bytes(gzip.compress(Path(_write_events(kind[:-3], events)).read_bytes(), 1))
+        path.write_bytes(gzip.compress(Path(write_events(kind[:-3], events)).read_bytes(), 1))
     elif kind == "ndjson":
         write_lines(path.name, events)
     elif kind == "json":
@@ -74,7 +75,7 @@ def files(meter: Meter) -> None:
         for kind in READERS:
             if meter.wants(f"match {kind}", f"match --json {kind}", f"publish {kind}"):
                 some = everything[: meter.size(20_000)] if kind == "xlsx" else everything
-                path, match_count = _write_events(kind, some), len(expected(rules, some))
+                path, match_count = write_events(kind, some), len(expected(rules, some))
                 row = partial(meter.row, baseline=cpu_s(partial(only_read, path)))
                 row(f"match {kind}", len(some), partial(match, path))
                 row(f"match --json {kind}", len(some), partial(match_json, path, match_count))
