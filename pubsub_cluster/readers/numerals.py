@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import re
+import unicodedata
 from collections import Counter
 from collections.abc import Iterable
 
@@ -57,6 +58,8 @@ def split_amount(cell: str) -> tuple[str, str]:
     """
     if len(cell) > NUMBER_LENGTH_MAX:
         return "", ""
+    if not cell.isascii() and re.match(".{0,9}[\uff10-\uff19]", cell):  # full width, as typed in East Asia
+        cell = unicodedata.normalize("NFKC", cell)
     if cell[:1].isdecimal() and cell[-1].isdecimal():
         return cell, ""
     cell = cell.replace("\u2212", "-")

@@ -35,6 +35,7 @@ CASES = {
     "12.5%": "v = 12.5",
     "95 %": "v = 95 AND NOT v < 20",
     "-1.5%": "v = -1.5 AND v = '-1.5%'",
+    "\uff0d\uff11\uff12\uff0e\uff15": "v = -12.5",  # in full width
     "WAHR": "v = TRUE AND v = 'WAHR'",
     "F": "v = FALSE AND v = 'F'",
     "true": "v = TRUE AND v = 'true'",
