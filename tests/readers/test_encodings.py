@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 from pathlib import Path
+from typing import Any
 
 import pytest
 from click.testing import CliRunner
@@ -15,8 +16,6 @@ from pubsub_cluster.readers.formats import csv_rows
 from pubsub_cluster.readers.messages import decode_message
 from tests.readers.reading import Read
 
-LOG = "Jan  1 10:00:00 host app: {}\n"
-
 
 @pytest.mark.parametrize("encoding", ["cp1251", "shift_jis"])
 @pytest.mark.parametrize(
@@ -24,7 +23,6 @@ LOG = "Jan  1 10:00:00 host app: {}\n"
     [
         ('{"a": "x"}\n{"a": "Казань"}\n{"a": "y"}\n', [1, 3], "data:2"),
         ('k\t{"a": "x"}\nk\t{"a": "Казань"}\nk\t{"a": "y"}\n', [1, 3], "data:2"),
-        ("".join(map(LOG.format, ["x", "Казань", "y"])), [1, 3], "data:2"),
         ("a,b\nx,1\n Казань,2\ny,3\n", [2, 4], "data:3"),
         ("город,b\nx,1\n", [], "line 1"),
         ('[\n{"a": "x"},\n{"a": "Казань"},\n{"a": "y"}]', [1], "line 3"),
@@ -71,3 +69,19 @@ def test_match_applies_the_option_to_rules_that_are_not_utf8(tmp_path: Path, enc
     arguments = ["--json", "--rules", str(tmp_path / "rules.txt"), "--encoding", "cp1251", "-"]
     result = CliRunner().invoke(match, arguments, "city,n\n Казань,1\n".encode("cp1251"))
     assert result.exit_code == 0 and '"rule_id"' in result.stdout
+
+
+@pytest.mark.parametrize("encoding", [None, "cp1252"])
+@pytest.mark.parametrize(
+    ("line", "name", "options"),
+    [
+        (b"Jan 12 06:25:43 web1 sshd[812]: %b", "message", {}),
+        (b'192.0.2.1 - - [05/Jan/2026:10:00:01 +0000] "GET / HTTP/1.1" 200 1 "-" "%b"', "cs-user-agent", {}),
+        (b"%b", "message", {"format": "text"}),
+    ],
+)
+def test_a_stray_byte_in_a_log_is_replaced(
+    line: bytes, name: str, options: Any, encoding: str | None
+) -> None:
+    read = Read(b"\n".join(line % user for user in (b"root", b"ren\x81e")), encoding=encoding, **options)
+    assert ([event[name] for event in read.events], read.errors) == (["root", "ren\ufffde"], "")

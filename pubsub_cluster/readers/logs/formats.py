@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-import warnings
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import count
@@ -47,18 +46,15 @@ def _evtx_records(source: Source) -> Iterator[tuple[int, Event]]:
         size_bytes = file.seek(0, os.SEEK_END)
         file.seek(0)
         try:
-            records = PyEvtxParser(file, number_of_threads=1, indent=False, skip_errors=True).records_json()
-            for number in count(1):
-                with warnings.catch_warnings(
-                    record=True, action="always", category=RuntimeWarning
-                ) as skipped:
-                    record = next(records, None)
-                for warning in skipped:
-                    source.bad(number, EventError(f"damaged EVTX data was skipped: {warning.message}"))
-                if record is None:
-                    break
-                tree = as_object(parse_line(record["data"].encode()))
-                yield number, from_tree(as_object(tree.get("Event")))
+            records = PyEvtxParser(file, number_of_threads=1, indent=False).records_json()
+            for number in range(1, size_bytes):  # ends even if an error repeats
+                try:
+                    if (record := next(records, None)) is None:
+                        break
+                    tree = as_object(parse_line(record["data"].encode()))
+                    yield number, from_tree(as_object(tree.get("Event")))
+                except RuntimeError as error:  # the parser goes on behind the damage
+                    source.bad(number, EventError(f"damaged EVTX data was skipped: {error}"))
         except (RuntimeError, OSError) as error:
             raise EventError(f"the EVTX file is damaged: {error}", remedy="Export the log again.") from None
     chunk_count = int.from_bytes(source.head[_EVTX_CHUNK_COUNT], "little")
@@ -78,7 +74,7 @@ def _read_xml(source: Source) -> Iterator[Block]:
         # The next start tag may be split between two chunks.
         rest = pieces.pop() if pieces and _XML_END not in pieces[-1] else data[-len("<Event") :]
         texts = ((next(numbers), b"".join(piece.partition(_XML_END)[:2])) for piece in pieces)
-        events = source.parsed(texts, partial(_event, source, from_xml, "XML"))
+        events = source.parsed(texts, partial(_event, from_xml, "XML"))
         yield from source.blocks(events, has_line_numbers=False)
         if len(rest) > LINE_SIZE_BYTES_MAX:
             source.bad(next(numbers), too_long("event"))
@@ -88,14 +84,11 @@ def _read_xml(source: Source) -> Iterator[Block]:
 
 
 def _read_lines(parse: LineParser, what: str, source: Source) -> Iterator[Block]:
-    return source.parsed_lines(partial(_event, source, parse, what))
+    return source.parsed_lines(partial(_event, parse, what), checks_bytes=False)
 
 
-def _event(source: Source, parse: LineParser, what: str, data: bytes) -> Event | None:
-    try:
-        event = parse(text := data.decode().rstrip("\r"))
-    except UnicodeDecodeError:
-        raise source.not_text("the event") from None
+def _event(parse: LineParser, what: str, data: bytes) -> Event | None:
+    event = parse(text := data.decode(errors="replace").rstrip("\r"))  # a log mixes its senders' encodings
     if event is None:
         remedy = "To search the lines as they are, use --input-format text."
         raise EventError(f"the line is not {what}", seen=text[:80], remedy=remedy)
