@@ -97,7 +97,7 @@ class RuleFiles:
 @click.option(
     "--allow-empty",
     is_flag=True,
-    help="Remove rules although a file has none. Without PATH, remove the set.",
+    help="Remove most of the set, or rules although a file has none. Without PATH, remove the set.",
 )
 @click.option("--adopt", is_flag=True, help="Take over subscriptions with the same ids that are in no set.")
 @dialect_option
@@ -142,12 +142,12 @@ def apply(
     plan = None
     if not files.bad:
         with connect() as client:
-            if flags["dry_run"] and not flags["allow_empty"]:
-                _note_doubt(client, name, files)
             plan = _apply(client, name, files, owner, flags)
     if plan is None:
         _print_errors(files.bad, as_json)
         raise SystemExit(EXIT_ERROR)
+    if plan.dry_run and not flags["allow_empty"]:
+        _note_doubt(files, plan)
     _print_warnings(files, plan)
     if as_json:
         emit_json(plan.to_json())
@@ -157,13 +157,14 @@ def apply(
         note(SECRET_NOTE)
 
 
-def _note_doubt(client: Client, name: str, files: RuleFiles) -> None:
+def _note_doubt(files: RuleFiles, plan: Plan) -> None:
     """Say in a dry run what the real one would ask."""
-    if files.rules and files.omissions.without_rules:
-        kept = {str(rule["id"]) for rule in files.rules}
-        removed = [id for id in client.set_members(name) if id not in kept]
-        if doubt := files.omissions.removal_doubt(name, removed):
-            note(f"{doubt.condition}. {doubt.remedy}")
+    from pubsub_cluster.calls.plans import removal_doubt
+
+    if doubt := (files.rules and files.omissions.removal_doubt(plan.name, plan.removed)) or removal_doubt(
+        plan
+    ):
+        note(printable(f"{doubt.condition}. {doubt.remedy}"))
 
 
 def _apply(
@@ -180,7 +181,7 @@ def _apply(
         if "removed_count" in error.fields and sys.stdin.isatty():
             many = counted(error.fields["removed_count"], "subscription")
             question = f"The files have no rules. Remove the {many} of {name}?"
-            if "paths" in error.fields:
+            if files.rules:
                 question = f"{error.condition.removeprefix(NOTHING_APPLIED)}. Go on?"
             click.confirm(printable(question), abort=True, err=True)
             return _apply(client, name, files, owner, flags | {"allow_empty": True})

@@ -34,6 +34,8 @@ from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, as_json
 from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX, DIGEST_BITS, REPORTED_MAX
 
 ITEMS_PER_BUFFER = 1_000
+UNASKED_REMOVALS_MAX = 10
+"""So many rules may go without a confirmation, even if they are most of their set."""
 NOTHING_APPLIED = "nothing was applied, because "
 _USUAL_KEYS = frozenset({"id", "owner", "expr"})
 _NOT_BUILT = str, dict
@@ -82,6 +84,20 @@ class Plan:
     def to_json(self) -> dict[str, Any]:
         """Return the fields as a dictionary."""
         return {one.name: getattr(self, one.name) for one in dataclasses.fields(self)}
+
+
+def removal_doubt(plan: Plan) -> CallerError | None:
+    """Return why a plan needs a confirmation: it removes all or most of its set, as a cut file would."""
+    count, kept_count = len(plan.removed), len(plan.changed) + plan.unchanged_count
+    if count and not (kept_count or plan.added):
+        condition = f"there are no rules, so all {count:,} of the set would be removed"
+    elif count > max(kept_count, UNASKED_REMOVALS_MAX):
+        condition = f"{count:,} of the {count + kept_count:,} rules of {plan.name} would be removed"
+        condition += f", such as {min(plan.removed)}"
+    else:
+        return None
+    remedy = "If that is intended, confirm it with `allow_empty` (--allow-empty)."
+    return CallerError(condition, seen=plan.name, remedy=remedy, removed_count=count)
 
 
 class Definition:

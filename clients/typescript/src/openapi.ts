@@ -4119,7 +4119,7 @@ export interface operations {
             query?: {
                 /** @description Take over ids that belong to no set. */
                 adopt?: boolean;
-                /** @description Confirm the removal of all rules. */
+                /** @description Confirm the removal of all or most rules. */
                 allow_empty?: boolean;
                 /** @description For rules without one. */
                 dialect?: string;

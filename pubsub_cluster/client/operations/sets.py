@@ -20,7 +20,7 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.calls.file_items import FileItems, Omissions
-from pubsub_cluster.calls.plans import NOTHING_APPLIED, Definition, Plan, refusal
+from pubsub_cluster.calls.plans import NOTHING_APPLIED, Definition, Plan, refusal, removal_doubt
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.operations.consuming import ConsumeCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
@@ -73,7 +73,8 @@ class SetCalls(PreviewCalls, ConsumeCalls):
         dry_run : bool
             Check everything and change nothing. The plan then has each rule's effect on recent events.
         allow_empty : bool
-            Remove rules although `rules`, or one of the files that it is read from, has none.
+            Confirm a removal that looks like an accident: `rules` or one of its files has no rules, or more
+            than half of the set, and more than ten rules, would go.
         adopt : bool
             Take over subscriptions that have one of the ids and belong to no set.
 
@@ -207,18 +208,13 @@ class SetCalls(PreviewCalls, ConsumeCalls):
 
     async def _attempt(self, definition: Definition, dry_run: bool, allow_empty: bool, adopt: bool) -> Plan:
         plan = await self._compute(partial(definition.plan, await self._digests(definition.name), dry_run))
-        if plan.removed and not (definition.rules or definition.errors or allow_empty):
-            raise CallerError(
-                f"there are no rules, so all {len(plan.removed):,} of the set would be removed",
-                seen=definition.name,
-                remedy="If that is intended, confirm it with `allow_empty` (--allow-empty).",
-                removed_count=len(plan.removed),
-            )
         await self._check_owners(definition, plan)
         size_bytes_max = await self._catalogue.limit("batch_size_bytes_max")
         buffers = await self._compute(partial(definition.buffers, plan, size_bytes_max))
         if definition.errors:
             raise refusal(definition.errors, len(definition.errors))
+        if not allow_empty and (doubt := removal_doubt(plan)):
+            raise doubt
         if not buffers:
             return plan
         unwatched = await self._unwatched_keys(plan, definition)  # afterwards, the old owners are gone

@@ -144,7 +144,7 @@ async def apply_set(
     name: str,
     conditions: Conditions,
     dry_run: Annotated[bool, Query(description="Check everything and change nothing.")] = False,
-    allow_empty: Annotated[bool, Query(description="Confirm the removal of all rules.")] = False,
+    allow_empty: Annotated[bool, Query(description="Confirm the removal of all or most rules.")] = False,
     adopt: Annotated[bool, Query(description="Take over ids that belong to no set.")] = False,
     owner: Annotated[str, Query(description="For rules without one.")] = "",
     dialect: Annotated[str, Query(description="For rules without one.")] = "",

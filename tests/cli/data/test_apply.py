@@ -246,3 +246,21 @@ def test_subscriptions_are_paused_resumed_and_removed_by_owner(run, client):
     assert json.loads(run("list", "--owner", "ann").stdout)["metadata"] == {"k": 1}
     assert "Removed 1 subscription of ann" in run("unsubscribe", "--all-of", "ann").stdout
     assert [one.id for one in client.subscriptions()] == ["b"]
+
+
+@pytest.mark.parametrize(
+    ("count", "kept_count", "asks"), [(100, 3, True), (21, 10, True), (22, 11, False), (11, 1, False)]
+)
+def test_removing_most_of_a_set_needs_confirmation(run, client, tmp_path, count, kept_count, asks):
+    rules = [{"id": f"r{n}", "expr": f"total > {n}"} for n in range(count)]
+    client.apply("s", rules)
+    (tmp_path / "rules.ndjson").write_text("\n".join(map(json.dumps, rules[:kept_count])))
+    apply, doubt = ("apply", tmp_path, "--name", "s"), f"{count - kept_count} of the {count} rules of s"
+    assert (doubt in run(*apply, "--dry-run").stderr) == asks
+    assert (doubt in run(*apply, exit_code=int(asks)).stderr) == asks
+    if asks:
+        with pytest.raises(CallerError, match=doubt):
+            client.apply("s", rules[:kept_count], queues={"q": {}})
+        assert client.sets() == {"s": count} and not client.queue_list()
+        run(*apply, "--allow-empty")
+    assert client.sets() == {"s": kept_count}
