@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated, Any
 
-from msgspec import UNSET
+from msgspec import UNSET, DecodeError, json
 from msgspec.structs import replace
 
 from pubsub_cluster.base.errors import CallerError, ForbiddenError, ProtocolError, UnknownIdError
-from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, check_limit
 from pubsub_cluster.base.tenants import Scope, check_label, qualified
 from pubsub_cluster.coordinator.access import rules
 from pubsub_cluster.coordinator.handlers import explain
@@ -23,9 +24,10 @@ from pubsub_cluster.coordinator.requests.fields import (
 )
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol import queues, replies
-from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.protocol.messages import Buffer, Op
 from pubsub_cluster.protocol.queues import (
     ACTIONS,
+    OWNERS_MAX,
     READING_ACTIONS,
     SEARCHES,
     DeadLetters,
@@ -40,6 +42,22 @@ _known_action = one_of(ACTIONS, "no such action for queues")
 def _action(header: dict[str, Any]) -> QueueAction:
     _known_action(header["action"])
     return QueueAction(**{name: header[name] for name in QueueAction.__struct_fields__ if name in header})
+
+
+def _with_owners(action: QueueAction, buffers: Sequence[Buffer], limits: Limits) -> QueueAction:
+    """Fill an empty list of owners from the buffers, where those go that do not fit into the header."""
+    if not (buffers and isinstance(action.settings, dict) and action.settings.get("owners") == []):
+        return action
+    owners: list[str] = []
+    size_bytes_max, remedy = OWNERS_MAX * (limits.name_size_bytes_max + 4), "Use `owner_prefix`."
+    check_limit("owners_max", sum(map(len, buffers)), size_bytes_max, "bytes of owners", remedy)
+    for buffer in buffers:
+        try:
+            owners += json.decode(buffer, type=list[str])
+        except (DecodeError, UnicodeDecodeError) as error:
+            raise ProtocolError("a buffer of `owners` is not a list of names", seen=str(error)) from None
+        check_limit("owners_max", len(owners), OWNERS_MAX, "owners", remedy)
+    return replace(action, settings=action.settings | {"owners": owners})
 
 
 def _selection(header: dict[str, Any]) -> Waiting:
@@ -92,8 +110,9 @@ class Queue(Request[replies.QueueReply], frozen=True):
 
     def handle(self, call: Call) -> replies.QueueReply | None:
         who = call.who._replace(scope=_scope(self.tenant, call))
+        action = _with_owners(self.action, call.message.buffers, call.parts.registry.limits)
         return call.parts.queue_handler.answer(
-            call.identity, call.message, who, self.action, self.selection, call.now_s
+            call.identity, call.message, who, action, self.selection, call.now_s
         )
 
 

@@ -40,7 +40,6 @@ from pubsub_cluster.coordinator.transport.sockets import (
 from pubsub_cluster.coordinator.transport.zap import KeyChecker
 from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import (
-    FRAME_SLACK_BYTES,
     MAGIC,
     REPLY_FRAME_SIZE_BYTES_MAX,
     Buffer,
@@ -53,7 +52,7 @@ from pubsub_cluster.protocol.messages import (
 from pubsub_cluster.protocol.multipart import (
     REPLIES,
     REPLIES_SIZE_BYTES_MAX,
-    REQUESTS_SIZE_BYTES_MAX,
+    frame_size_bytes_max,
     packed_multipart_frames,
     parse_requests,
 )
@@ -262,7 +261,7 @@ def _router(limits: Limits) -> zmq.Socket[bytes]:
         (zmq.LINGER, 0),
         (zmq.SNDHWM, SEND_QUEUE_MESSAGES_MAX),
         (zmq.RCVHWM, RECEIVE_QUEUE_MESSAGES_MAX),
-        (zmq.MAXMSGSIZE, max(limits.batch_size_bytes_max, REQUESTS_SIZE_BYTES_MAX) + FRAME_SLACK_BYTES),
+        (zmq.MAXMSGSIZE, frame_size_bytes_max(limits.batch_size_bytes_max)),
     ):
         socket.setsockopt(option, value)
     return socket

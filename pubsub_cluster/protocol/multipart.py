@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.protocol.messages import (
     ERROR,
     FRAME_COUNT_MAX,
+    FRAME_SLACK_BYTES,
     MAGIC,
     REPLY,
     Buffer,
@@ -157,3 +158,8 @@ def _buffers_of(frames: Sequence[Buffer], sizes: list[list[int]]) -> list[list[B
     if at != end:
         raise ProtocolError("the sizes do not fill the frame", seen=at, limit=end)
     return found
+
+
+def frame_size_bytes_max(batch_size_bytes_max: int) -> int:
+    """Return the size of the largest frame that a cluster takes. A larger one ends the connection."""
+    return max(batch_size_bytes_max, REQUESTS_SIZE_BYTES_MAX) + FRAME_SLACK_BYTES

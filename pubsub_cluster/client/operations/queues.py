@@ -16,12 +16,14 @@ from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from datetime import time as TimeOfDay
 from datetime import timedelta, tzinfo
 from functools import cached_property, partial
+from itertools import batched
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 from zoneinfo import ZoneInfo
 
 import msgspec
 
-from pubsub_cluster.base.errors import BusyError, CallerError, ProtocolError, UnknownQueueError
+from pubsub_cluster.base.errors import BusyError, CallerError, LimitError, ProtocolError, UnknownQueueError
+from pubsub_cluster.base.limits import check_limit
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.calls.changes import KEEP, Keep
 from pubsub_cluster.client.queue_items import Alarm, QueueItem, QueueItems, items_of
@@ -32,6 +34,8 @@ from pubsub_cluster.protocol.messages import Op, as_json
 from pubsub_cluster.protocol.queues import (
     CATCHING_UP,
     LEASE_S_DEFAULT,
+    OWNERS_MAX,
+    OWNERS_PER_BUFFER,
     RECEIPTS_MAX,
     RECEIVE_DEFAULT,
     with_seconds,
@@ -409,10 +413,20 @@ class QueueCalls:
         return await self._queue_request("resume_all", None)
 
     async def _queue_request(self, action: str, name: str | None, **fields: Any) -> dict[str, Any]:
+        fields, owners = {"action": action, "name": name, **fields}, None
         if isinstance(given := fields.get("settings"), dict):
             fields["settings"] = wire_settings(given)
-        reply = await self._session.ask(Op.QUEUE, {"action": action, "name": name, **fields})
-        return dict(reply.header["result"])
+            owners = fields["settings"].get("owners")
+        try:
+            request = await self._session.send(Op.QUEUE, fields)
+        except LimitError:  # a long list of owners does not fit into the header
+            if not (owners and isinstance(owners, list)):
+                raise
+            check_limit("owners_max", len(owners), OWNERS_MAX, "owners", "Use `owner_prefix`.")
+            fields["settings"]["owners"] = []
+            buffers = list(map(as_json, batched(owners, OWNERS_PER_BUFFER, strict=False)))
+            request = await self._session.send(Op.QUEUE, fields, buffers)
+        return dict((await self._session.wait(request)).header["result"])
 
     async def _queues_after_accepted(self) -> list[dict[str, Any]]:
         """Return `queue_list` once the batches that the cluster has accepted are in the queues."""

@@ -42,7 +42,7 @@ from pubsub_cluster.base.errors import (
     ReplyTimeoutError,
     error_from_dict,
 )
-from pubsub_cluster.base.limits import WORKER_START_S_MAX
+from pubsub_cluster.base.limits import WORKER_START_S_MAX, check_limit
 from pubsub_cluster.client.notifications import ListenKey, listen_key
 from pubsub_cluster.client.transport.send_order import Place, SendOrder, is_out_of_order
 from pubsub_cluster.client.transport.tcp_link import TcpLink
@@ -61,7 +61,7 @@ from pubsub_cluster.protocol.messages import (
     parse_message,
     request_frames,
 )
-from pubsub_cluster.protocol.multipart import parse_replies
+from pubsub_cluster.protocol.multipart import REQUESTS_SIZE_BYTES_MAX, frame_size_bytes_max, parse_replies
 
 SILENCE_S = 2.0
 PATIENCE_S_MAX = 30.0
@@ -71,6 +71,7 @@ ANSWER_MARGIN = 2  # the last retry has so many times as long as its refusal too
 RECONNECT_PAUSE_S_MIN, RECONNECT_PAUSE_S_MAX = 0.05, 0.5
 GIVEN_UP_RECEIVES_MAX = 256  # what older ones still get comes again when its lease ends
 RELISTENS_IN_FLIGHT_MAX = 256  # well below the sockets' queue limits
+FRAME_GROWTH_BYTES = 8 << 10  # room for encryption, and for `after` in a header
 _LIMITS_OF_ONE_QUEUE = ("backlog_max", "durable_all_bytes_max", "shares_max")
 NO_REPLY_REMEDY = (
     "Is the cluster running? Check with `pubsub-cluster status` and the same --data. If it is only slow, "
@@ -256,9 +257,19 @@ class Connection:
         timeout_s: float,
         needs: Place | None = None,
     ) -> tuple[Request, Instructions]:
-        """Register a request and return it with the instruction to send it; `Place` describes `needs`."""
+        """Register a request and return it with the instruction to send it; `Place` describes `needs`.
+
+        Raises
+        ------
+        LimitError
+            A frame is too large. The cluster would not answer, but drop the connection at each resend.
+        """
         request_id = self._next_id()
         frames = request_frames(op, request_id, fields, buffers)
+        if (size_bytes := max(map(len, frames))) > REQUESTS_SIZE_BYTES_MAX and self.hello is not None:
+            limit = frame_size_bytes_max(self.hello["limits"]["batch_size_bytes_max"]) - FRAME_GROWTH_BYTES
+            remedy = "Send less at once, or raise the cluster's limit batch_size_bytes_max."
+            check_limit("batch_size_bytes_max", size_bytes, limit, f"bytes in a `{op}` request", remedy)
         request = Request(request_id, op, frames, now_s + timeout_s, now_s)
         request.submitted_s, request.timeout_s = now_s, timeout_s
         request.may_renew = now_s < self._compiles_until_s
