@@ -288,6 +288,18 @@ def test_cells_match_as_numbers_and_as_text_and_notify_with_one_value(http):
     assert post(http, "a,b\n" + "1,2\n" * 70_000, **table).status_code == 413
 
 
+def test_a_table_within_the_limit_is_published_although_its_events_are_beyond_it(http):
+    http.post("/v1/subscriptions", json={"id": "wide", "expr": "measurement_0 = 7"}).raise_for_status()
+    rows = [f"{7 if at in (0, 13_999) else 1}" + ",1" * 19 for at in range(14_000)]
+    rows[13_000] += ",1"
+    body = "\n".join([",".join(f"measurement_{n}" for n in range(20)), *rows])
+    reply = post(http, body, **{"content-type": "text/csv", "idempotency-key": "wide"})
+    assert reply.status_code == 200 and reply.json()["event_count"] == 14_000
+    assert [at for at, ids in enumerate(reply.json()["matches"]) if ids] == [0, 13_999]
+    assert [(one["index"], one["line"]) for one in reply.json()["refused"]] == [(13_000, 13_002)]
+    http.delete("/v1/subscriptions/wide")
+
+
 @pytest.mark.parametrize(
     ("body", "advice"),
     [

@@ -9,7 +9,6 @@ After a request has passed this route, similar small requests may skip the frame
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import re
@@ -20,9 +19,10 @@ from typing import Annotated, Any, Literal
 import numpy as np
 from fastapi import APIRouter, Header, Query, Request, Response
 
-from pubsub_cluster.base.errors import CallerError, EventError
+from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.calls.matches import matches_from_reply
+from pubsub_cluster.calls.matches import Matches, matches_from_reply
+from pubsub_cluster.calls.splitting import joined_matches
 from pubsub_cluster.client.transport.connection import Request as ClusterRequest
 from pubsub_cluster.gateway.api.documents import documents_of
 from pubsub_cluster.gateway.api.models import Published, raw_body
@@ -35,14 +35,13 @@ from pubsub_cluster.gateway.http.responses import REPORTED_MAX, json_body, probl
 from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.timestamps import validity_us
-from pubsub_cluster.protocol.batch.payload import payload_from_lines
+from pubsub_cluster.protocol.batch.payload import Payload, payload_from_lines
 from pubsub_cluster.protocol.envelopes import ENVELOPE_CHOICES, check_envelope, unopened_warning
 from pubsub_cluster.protocol.messages import Answer, Op
 from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, Headers, is_binary_mode
 from pubsub_cluster.readers.envelopes.control import ControlLog
 from pubsub_cluster.readers.messages import (
     ARRAY_START,
-    Decoded,
     decode_message,
     is_plain,
     is_plain_array,
@@ -89,8 +88,7 @@ async def publish(
     publisher = _Publisher(caller.client, _ANSWERS[answer], options, limits, envelope, headers)
     if is_table(headers) and not is_binary_mode(headers):
         schema = Schema.from_json((await caller.client.hello())["schema"])
-        decoded = await asyncio.to_thread(decode_table, body, headers, schema, limits, decimal)
-        return await publisher.send(decoded, len(body), None, exchange).response()
+        return await publisher.send_all(await decode_table(body, headers, schema, limits, decimal, exchange))
     response = await publisher.start(body, exchange=exchange).response()
     request.app.state.admissions.add(request.scope, publisher)
     return response
@@ -159,22 +157,13 @@ class _Publisher:
         if exchange is None:
             size_bytes_max = min(size_bytes_max, EXEMPT_BYTES)
         decoded = decode_message(body, self._headers, self._envelope, size_bytes_max, events_max)
-        return self.send(decoded, len(body), on_finish, exchange)
-
-    def send(
-        self,
-        decoded: Decoded,
-        body_size_bytes: int,
-        on_finish: Callable[[], object] | None,
-        exchange: Exchange | None,
-    ) -> _Post:
         refused = {at: entry.error for at, entry in enumerate(decoded.entries) if entry.error is not None}
         for event_idx, error in refused.items():
             error.fields["event_index"] = event_idx
         texts = [b"null" if entry.error else entry.text for entry in decoded.entries]
         payload = payload_from_lines(texts)
         if exchange is not None:
-            exchange.reserve(max(0, payload.size_bytes - body_size_bytes))
+            exchange.reserve(max(0, payload.size_bytes - len(body)))
         options = self._options
         extras: dict[str, Any] = {} if decoded.documents is None else {"documents": decoded.documents}
         if (name := decoded.unopened) is not None:
@@ -187,6 +176,24 @@ class _Publisher:
         sent = self._client.start_publish(payload, self._answer, options, self._limits, on_finish)
         _control_log.add(decoded.notes)
         return _Post(self._client, sent, self._answer, refused, extras)
+
+    async def send_all(self, batches: list[Payload]) -> Response:
+        """Publish batches in turn, and answer as for one. Their ids are those of a frame's parts."""
+        parts: list[Matches] = []
+        for payload in batches:
+            options = self._options
+            if parts and "batch_id" in options:
+                options = options | {"batch_id": f"{options['batch_id']}#{len(parts)}"}
+            for event_idx, refusal in payload.refused.items():
+                refusal.fields["event_index"] = event_idx
+            try:
+                sent = self._client.start_publish(payload, self._answer, options, self._limits, None)
+                parts.append(await _Post(self._client, sent, self._answer, payload.refused, {}).matches())
+            except PubSubError as error:
+                if parts:
+                    error.fields["published_count"] = sum(map(len, parts))
+                raise
+        return Response(json_body(_result_of(joined_matches(parts))), media_type="application/json")
 
 
 class _Post:
@@ -219,26 +226,35 @@ class _Post:
         await self._client.finish(self._sent)
         return Response(self._body or json_body(self._result()), media_type="application/json")
 
-    def _result(self) -> dict[str, Any]:
+    async def matches(self) -> Matches:
+        await self._client.finish(self._sent)
+        return self._matches()
+
+    def _matches(self) -> Matches:
         assert self._sent.reply is not None
-        matches = matches_from_reply(
+        return matches_from_reply(
             self._sent.reply, self._answer, self._answer is Answer.HANDLES, self._refused
         )
-        refused = matches.refused
-        if 0 < len(refused) == matches.event_count:
-            raise refused[0]
-        result: dict[str, Any] = {"event_count": matches.event_count, "match_count": matches.match_count}
-        if (ids := matches.ids) is not None and matches.event_count == 1:
-            result["matches"] = [ids]
-        elif ids is not None and matches.offsets is not None:
-            result["matches"] = [ids[first:stop] for first, stop in pairwise(matches.offsets.tolist())]
-        elif matches.counts is not None:
-            result["counts"] = matches.counts.tolist()
-        result["refused"] = [
-            {**problem_of(refused[at]), "index": at} for at in sorted(refused)[:REPORTED_MAX]
-        ]
-        result["refused_count"] = len(refused)
+
+    def _result(self) -> dict[str, Any]:
+        result = _result_of(self._matches())
         return result | self._extras if self._extras else result
+
+
+def _result_of(matches: Matches) -> dict[str, Any]:
+    refused = matches.refused
+    if 0 < len(refused) == matches.event_count:
+        raise refused[0]
+    result: dict[str, Any] = {"event_count": matches.event_count, "match_count": matches.match_count}
+    if (ids := matches.ids) is not None and matches.event_count == 1:
+        result["matches"] = [ids]
+    elif ids is not None and matches.offsets is not None:
+        result["matches"] = [ids[first:stop] for first, stop in pairwise(matches.offsets.tolist())]
+    elif matches.counts is not None:
+        result["counts"] = matches.counts.tolist()
+    result["refused"] = [{**problem_of(refused[at]), "index": at} for at in sorted(refused)[:REPORTED_MAX]]
+    result["refused_count"] = len(refused)
+    return result
 
 
 def _check_event_count(body: bytes, events_max: int) -> None:
