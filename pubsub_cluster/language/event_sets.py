@@ -109,7 +109,21 @@ def _in_range(predicate: Predicate, sets: EventSets) -> int:
     stop = len(found.values) if hi is None else (bisect_left if hi_open else bisect_right)(found.values, hi)
     if found.is_single or not first:
         return found.below[stop] & ~found.below[first]
-    return reduce(or_, found.events[first:stop], 0)
+    events = 0
+    for level in sets.table((_unions, name, kind)):
+        if first >= stop:
+            break
+        events |= (level[first] if first & 1 else 0) | (level[stop - 1] if stop & 1 else 0)
+        first, stop = (first + 1) >> 1, stop >> 1
+    return events
+
+
+def _unions(sets: EventSets, name: str, kind: ValueKind) -> list[list[int]]:
+    """Return a segment tree: the events of each sorted value, of each two, of each four, and so on."""
+    levels = [sets.table((_sorted, name, kind)).events]
+    while len(last := levels[-1]) > 1:
+        levels.append(list(map(or_, last[::2], last[1::2])))
+    return levels
 
 
 def _other_than(predicate: Predicate, sets: EventSets) -> int:

@@ -5,6 +5,7 @@ import random
 import pytest
 from hypothesis import HealthCheck, given, settings
 
+from pubsub_cluster.language import event_sets
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.form_set import FormSet, members
@@ -49,3 +50,18 @@ def test_patterns_lists_and_pairs_match_as_in_the_naive_matcher():
 @given(case=strategies.cases())
 def test_every_domain_matches_as_in_the_naive_matcher(case):
     check(case.expressions, case.events, case.schema)
+
+
+def test_ranges_on_arrays_match_as_in_the_naive_matcher():
+    rules = [expression_from_any(f"a BETWEEN {lo} AND {hi}") for lo in range(23) for hi in range(lo, 23)]
+    assert check(rules, [{"a": [n, n * 7 % 21 + 1]} for n in range(1, 22)])
+
+
+@pytest.mark.parametrize("rule", ["a != {}", "a > {}", "a BETWEEN {} AND 999"])
+def test_a_rule_does_not_visit_each_value_of_a_long_array(monkeypatch, rule):
+    forms, unions = FormSet(), []
+    for n in range(1_000):
+        forms.add(n, normalise(expression_from_any(rule.format(n)), EMPTY_SCHEMA))
+    monkeypatch.setattr(event_sets, "or_", lambda one, other: unions.append(1) or one | other)
+    assert len(forms.matches([flatten_event({"a": list(range(1_001))}, EMPTY_SCHEMA)])) in (0, 1_000)
+    assert len(unions) < 20_000
