@@ -255,6 +255,25 @@ def test_a_shared_index_answers_before_and_after_the_switch(finish_compiling):
             assert (first_line, reader.stdout.read()) == ("True\n", "False\n")
 
 
+SHARED_INDEX_WITHOUT_KERNELS = """
+import sys
+from pubsub_cluster import SharedIndex
+from pubsub_cluster.workers.kernels import _compiler
+
+index = SharedIndex(sys.argv[1])
+print(index.match({"a": 1}), index.match_many([{"a": 1}, {}], ids=True).ids)
+print([kernel.py_func.__name__ for kernel in _compiler.KERNELS if kernel.overloads])
+"""
+
+
+@pytest.mark.real_start
+def test_a_shared_index_compiles_nothing_in_its_caller(empty_cache):
+    with Cluster() as cluster, cluster.client() as client:
+        client.subscribe("a = 1", id="own")
+        command = [sys.executable, "-c", SHARED_INDEX_WITHOUT_KERNELS, cluster.data_dir]
+        assert subprocess.check_output(command, text=True) == "['own'] ['own']\n[]\n"
+
+
 def test_a_quiet_tenant_is_served_while_the_batches_of_others_wait(finish_compiling):
     def publish(batch):
         with cluster.client() as client:

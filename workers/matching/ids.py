@@ -35,5 +35,8 @@ class RowIds:
         ids.pop()
         if len(ids) == len(rows):
             return ids
-        # An id has a zero byte.
+        return self.without_kernel(rows)  # an id has a zero byte
+
+    def without_kernel(self, rows: I8) -> list[str]:
+        """Do `of` in plain Python."""
         return [self._catalogue.id_bytes(row)[self._skip_bytes :].decode() for row in rows.tolist()]

@@ -122,6 +122,7 @@ class View:
                 payload, segments.layout, counts, version, now_us, self._keys(payload)
             )
             self._single.delta_ns += 1_000 * delta_us
+        ids_of = self._ids.of if self._interpreter is None else self._ids.without_kernel
         return Matches(
             len(offsets) - 1,
             len(rows),
@@ -131,7 +132,7 @@ class View:
             {**refused, **payload.refused},
             segments.layout,
             version,
-            self._ids.of(rows.astype(np.int64)) if ids else None,
+            ids_of(rows.astype(np.int64)) if ids else None,
         )
 
     def _interpreted(self, interpreter: Interpreter, payload: Payload, now_us: int) -> MatchedRows | None:
