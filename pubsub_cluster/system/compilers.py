@@ -52,8 +52,10 @@ class Compilers:
 def compile_in_background(folder: str) -> subprocess.Popen[bytes] | None:
     """Start a process that fills a cache's folder even if this one ends; None if that is impossible.
 
-    It exits at once if another one does this already, and as soon as the folder is removed.
+    It exits at once if another one does this already, and as soon as the folder is removed or a write fails.
     """
+    if usable_memory_bytes() < 2 * MEMORY_PER_PROCESS_BYTES:  # this process counts too, as in `free_cores`
+        return None
     if (child := _start(["--background", folder], True)) is not None:
         atexit.register(setattr, child, "returncode", 0)  # or `Popen` would warn that it still runs
     return child
