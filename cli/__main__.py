@@ -11,8 +11,10 @@ from pubsub_cluster.cli.interrupts import run_interruptibly
 
 
 def _load() -> Callable[[], int]:
+    from pubsub_cluster.base.collector import claim_process
     from pubsub_cluster.cli.main import run
 
+    claim_process()
     return run
 
 

@@ -20,6 +20,7 @@ from typing import Any
 import numpy as np
 import zmq
 
+from pubsub_cluster.base.collector import claim_process
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import ClusterError, PubSubError
 from pubsub_cluster.base.limits import INT64_MAX, Limits
@@ -404,6 +405,7 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--parent", type=int, required=True)
     options = parser.parse_args(argv)
     tie_to_parent(options.parent)
+    claim_process()
     use_one_heap()
     set_time_slice(DEFAULT_SLICE_US)  # do not inherit the short time slices of the parent
     configure_logging("tuner")

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import warnings
+from collections.abc import Iterator
+from contextvars import ContextVar
 from typing import Any
 
 _SHOWN_MAX = 1_024
 # Replaces the caller's `__warningregistry__`, which would grow with every distinct message.
 _shown: dict[Any, Any] = {}
+_muted: ContextVar[tuple[str, ...]] = ContextVar("muted", default=())
 
 
 class PubSubWarning(UserWarning):
@@ -27,11 +31,20 @@ class EventValueWarning(PubSubWarning):
     """Events were accepted, but a value was probably not read as intended."""
 
 
+@contextlib.contextmanager
+def muted(*codes: str) -> Iterator[None]:
+    """Leave out this thread's warnings about findings with these codes. A filter would affect all threads."""
+    with _muted.set(codes):
+        yield
+
+
 def warn(message: str, category: type[PubSubWarning], may_raise: bool = True) -> None:
     """Issue a warning that points at the first caller outside this package.
 
     Without `may_raise`, a filter that turns warnings into errors only has it printed.
     """
+    if category is SubscriptionWarning and any(f"[{code}]" in message for code in _muted.get()):
+        return
     frame = sys._getframe()
     while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("pubsub_cluster."):
         frame = frame.f_back

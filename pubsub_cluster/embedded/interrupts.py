@@ -8,6 +8,8 @@ import threading
 from collections.abc import Iterator
 from types import FrameType
 
+from pubsub_cluster.system.process import swap_python_handler
+
 
 @contextlib.contextmanager
 def interrupt_deferred() -> Iterator[None]:
@@ -17,10 +19,10 @@ def interrupt_deferred() -> Iterator[None]:
         yield
         return
     frames: list[FrameType | None] = []
-    signal.signal(signal.SIGINT, lambda _, frame: frames.append(frame))
+    swap_python_handler(signal.SIGINT, lambda _, frame: frames.append(frame))
     try:
         yield
     finally:
-        signal.signal(signal.SIGINT, handler)
+        swap_python_handler(signal.SIGINT, handler)
         if frames:
             handler(signal.SIGINT, frames[0])

@@ -6,7 +6,6 @@ A command checks them before it looks for Spark, so this module imports pyspark 
 from __future__ import annotations
 
 import time
-import warnings
 from collections.abc import Collection
 from datetime import datetime
 from numbers import Integral
@@ -17,7 +16,7 @@ from msgspec.structs import replace
 from pubsub_cluster.alerts.attributes import name_of, path_of
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.base.user_warnings import SubscriptionWarning
+from pubsub_cluster.base.user_warnings import muted
 from pubsub_cluster.language.lint.rules import EXPIRED
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from pubsub_cluster.language.timestamps import datetime_us, parse_timestamp
@@ -69,9 +68,7 @@ class Timing(NamedTuple):
 
         check_rule_columns(rules, spark, ids or (False if self.settings is None else None), owners)
         is_now = self.at is None and self.settings is None
-        with warnings.catch_warnings():
-            for code in [EXPIRED.code] * (not is_now) + [BARE_WORD] * is_table:
-                warnings.filterwarnings("ignore", rf"(?s).*\[{code}\]", SubscriptionWarning)
+        with muted(*[EXPIRED.code] * (not is_now), *[BARE_WORD] * is_table):
             return open_rules(rules, spark)
 
     def needs(self, rules: Layers, event_id: str | None, drop: Collection[str], keep: Keep) -> Needs:

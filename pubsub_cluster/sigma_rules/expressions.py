@@ -56,6 +56,9 @@ ANY_CHARACTER: Final = SpecialChars.WILDCARD_SINGLE
 _WILDCARDS: Final = {ANY_RUN: "*", ANY_CHARACTER: "?"}
 _COMPARISONS: Final = {"LT": Operator.LT, "LTE": Operator.LE, "GT": Operator.GT, "GTE": Operator.GE}
 _NAME_PATTERN: Final = re.compile(r"(?:[a-zA-Z0-9_]|\.\*)*")
+_CLASS: Final = re.compile(r"\\.|(\[\^?)(\]?(?:\\.|[^\]])*+)", re.DOTALL)
+_CLASS_ITEM: Final = re.compile(r"(\\.|.)(?:-(\\.|.))?", re.DOTALL)
+_ESCAPED: Final = {one: "\\" + one for one in "[-&~|"}
 _CONNECTIVES: Final = (ConditionAND, ConditionOR, ConditionNOT)
 _NAMES_PER_VALUE: Final = 16  # comparing so many names with a wildcard costs as much as one value
 _FLAGS: Final = (
@@ -71,8 +74,16 @@ class _RuleSyntax(PythonRegexEngine):
     """
 
     def compile(self, pattern: str, flags: int = 0) -> RegexPattern:
-        compiled = super().compile(pattern, flags)
+        compiled = super().compile(_CLASS.sub(_unambiguous, pattern), flags)
         return _names.compile(pattern) if _NAME_PATTERN.fullmatch(pattern) else compiled
+
+
+def _unambiguous(found: re.Match[str]) -> str:
+    """Escape what makes `re` warn of future set operations in a class, such as ``[[`` and ``--``."""
+    if found[1] is None:
+        return found[0]
+    items = _CLASS_ITEM.findall(found[2])
+    return found[1] + "".join("-".join(_ESCAPED.get(end, end) for end in item if end) for item in items)
 
 
 _names = RE2RegexEngine()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -149,14 +148,12 @@ def load_rules(
     """
     table = default_logsources() if logsources is None else logsources
     reading = _RuleLoader(table, limits, pipelines, computed_fields)
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", FutureWarning)  # `re` warns about a literal `[` in a class
-        documents = list(read_documents(paths))
-        for document in filter(_is_filter, documents):
-            reading.take(document, reading.take_filter)
-        for document in documents:
-            if not _is_filter(document):
-                reading.take(document, reading.take_rule)
+    documents = list(read_documents(paths))
+    for document in filter(_is_filter, documents):
+        reading.take(document, reading.take_filter)
+    for document in documents:
+        if not _is_filter(document):
+            reading.take(document, reading.take_rule)
     unused = [
         f"{each.where}: the filter applies to no rule: check its `rules` and `logsource`"
         for each in reading.filters

@@ -86,10 +86,14 @@ def logs_json() -> bool:
     return os.environ.get(FORMAT_VARIABLE, "").lower() == "json"
 
 
-@contextlib.contextmanager
-def log_settings(level: str, log_format: str) -> Iterator[None]:
+def log_settings(level: str, log_format: str) -> contextlib.AbstractContextManager[None]:
     """Set the level and format for processes that are configured or started within the block."""
-    settings = {LEVEL_VARIABLE: level, FORMAT_VARIABLE: log_format}
+    return variables_set({LEVEL_VARIABLE: level, FORMAT_VARIABLE: log_format})
+
+
+@contextlib.contextmanager
+def variables_set(settings: dict[str, str]) -> Iterator[None]:
+    """Set environment variables within a block, for a child that cannot be given an environment."""
     previous = {name: os.environ[name] for name in settings if name in os.environ}
     os.environ.update(settings)
     try:

@@ -77,7 +77,9 @@ def start_compaction(engine):
 JOBS = pytest.mark.parametrize("start", [start_build, start_compaction])
 
 
-def test_a_build_sets_off_no_garbage_collection(monkeypatch):
+@pytest.mark.parametrize("is_own_process", [False, True])
+def test_a_build_pauses_garbage_collection_only_in_our_own_processes(monkeypatch, is_own_process):
+    monkeypatch.setattr("pubsub_cluster.base.collector._is_own_process", is_own_process)
     engine, build, states = indexed_engine(), index.build_layout, []
     monkeypatch.setattr(
         index, "build_layout", lambda *a, **k: states.append(gc.isenabled()) or build(*a, **k)
@@ -85,7 +87,7 @@ def test_a_build_sets_off_no_garbage_collection(monkeypatch):
     engine.update_many({"id": f"r{n}", "expr": f"b = {n}"} for n in range(25))
     engine.match({"b": 7})
     join_upkeep()
-    assert states == [False] and gc.isenabled()
+    assert states == [not is_own_process] and gc.isenabled()
 
 
 @JOBS

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+import warnings
 from decimal import Decimal
 
 import pytest
-from hypothesis import assume, given
+from hypothesis import assume, example, given
 from hypothesis import strategies as st
+
+from pubsub_cluster.sigma_rules.expressions import PARSER_POLICY
 
 pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
@@ -155,3 +158,20 @@ def test_decimal_strings_compare_as_numbers(name: str, bound: int | float, text:
 )
 def test_non_decimal_strings_do_not_match(name: str, bound: int | float, text: str) -> None:
     assert not compile_matches(decimal_pattern(OPERATORS[name], bound))(text)
+
+
+@pytest.mark.filterwarnings("error::FutureWarning")
+@given(st.text("[]^-&~|\\ad+", max_size=9))
+@example("[[a]")
+@example("[+--a||b]")
+def test_checking_a_pattern_warns_of_nothing_and_accepts_what_python_does(pattern: str) -> None:
+    def is_valid(compile) -> bool:
+        re.purge()
+        try:
+            return bool(compile(pattern))
+        except re.error:
+            return False
+
+    with warnings.catch_warnings(action="ignore"):
+        expected = is_valid(re.compile)
+    assert is_valid(PARSER_POLICY.regex_engine.compile) == expected

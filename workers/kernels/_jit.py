@@ -8,12 +8,9 @@ the machine code is stored.
 from __future__ import annotations
 
 import enum
-import os
 from collections.abc import Callable, Mapping
 from types import FunctionType
 from typing import Any, cast
-
-os.environ.setdefault("NUMBA_NUM_THREADS", "1")
 
 import numba
 

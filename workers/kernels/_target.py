@@ -7,7 +7,6 @@ the process then dies of an illegal instruction or, on ARM, of a segmentation fa
 from __future__ import annotations
 
 import logging
-import os
 import platform
 from typing import Any
 
@@ -34,7 +33,7 @@ def can_run(name: str, features: str) -> bool:
 
 
 def choose_runnable_target() -> None:
-    """Replace a target that cannot run here with ``generic``, also for child processes."""
+    """Replace a target that cannot run here with ``generic``. Each child process does so for itself."""
     config: Any = numba.config
     name, features = config.CPU_NAME or "", config.CPU_FEATURES or ""
     if can_run(name, features):
@@ -44,5 +43,4 @@ def choose_runnable_target() -> None:
     if "_toplevel_target_context" in vars(registry.cpu_target):
         raise StartError(condition, remedy="Unset NUMBA_CPU_NAME and NUMBA_CPU_FEATURES.")
     log.warning("%s, so the kernels are generic", condition)
-    os.environ.update(NUMBA_CPU_NAME="generic", NUMBA_CPU_FEATURES="")
-    config.reload_config()
+    config.CPU_NAME, config.CPU_FEATURES = "generic", ""

@@ -18,6 +18,7 @@ from pyspark.sql import SparkSession
 
 from pubsub_cluster.pipeline.spark.java import find_java_home
 from pubsub_cluster.pipeline.spark.small_jobs import QUICK_START, has_own_java_options, is_small
+from pubsub_cluster.system.log_setup import variables_set
 
 JAVA_SETTING = "spark.driver.extraJavaOptions"
 Options: TypeAlias = dict[str, bool | float | int | str | None]
@@ -66,8 +67,8 @@ def get_session(
     given: Options = {**(settings or {})}
     builder = SparkSession.builder.appName("pubsub-cluster")
     if os.environ.get("SPARK_REMOTE", "").startswith(LOCAL_REMOTE):
-        _prepare_for_jvm()
-        return builder.config(map=_local_options(cores) | CONNECT_OPTIONS | given).getOrCreate()
+        with variables_set(_jvm_variables()):
+            return builder.config(map=_local_options(cores) | CONNECT_OPTIONS | given).getOrCreate()
     if any(name in os.environ for name in SUBMITTED_VARIABLES) or not str(
         given.get("spark.master", "local")
     ).startswith("local"):
@@ -93,12 +94,12 @@ def local_session(cores: int | None = None, **options: str) -> SparkSession:
     StartError
         There is no Java that this Spark supports.
     """
-    _prepare_for_jvm()
     builder = SparkSession.builder.master(f"local[{cores or '*'},{TASK_FAILURES_MAX}]").appName(
         "pubsub-cluster"
     )
     given: Options = {name.replace("__", "."): value for name, value in options.items()}
-    return builder.config(map=_local_options(cores) | given).getOrCreate()
+    with variables_set(_jvm_variables()):
+        return builder.config(map=_local_options(cores) | given).getOrCreate()
 
 
 def _local_options(cores: int | None) -> Options:
@@ -106,15 +107,15 @@ def _local_options(cores: int | None) -> Options:
     return shuffles | LOCAL_OPTIONS
 
 
-def _prepare_for_jvm() -> None:
-    """Set the environment variables that a child JVM needs."""
+def _jvm_variables() -> dict[str, str]:
+    """Return the variables that a child JVM needs. PySpark takes them only from our own environment."""
     # Otherwise Spark runs `python3` from the PATH, which lacks our packages.
-    os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
-    os.environ.setdefault("SPARK_LOCAL_IP", "127.0.0.1")
+    defaults = {"PYSPARK_PYTHON": sys.executable, "SPARK_LOCAL_IP": "127.0.0.1"}
+    variables = {name: value for name, value in defaults.items() if name not in os.environ}
     folder = Path(tempfile.mkdtemp(prefix="pubsub-cluster-java-"))
     home = find_java_home(folder)
     if home is None:
         folder.rmdir()
-        return
-    os.environ["JAVA_HOME"] = str(home)
+        return variables
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    return variables | {"JAVA_HOME": str(home)}

@@ -9,11 +9,12 @@ import pytest
 from pubsub_cluster.workers.kernels import _target
 
 ON_ARM = """
-import numba, platform
+import numba, os, platform
 platform.machine = lambda: "aarch64"
 {}
 from pubsub_cluster.workers.kernels import _compiler, _jit
 print(_compiler.target_cpu())
+assert os.environ["NUMBA_CPU_NAME"] == "x86-64-v3", "changed"
 """
 
 
@@ -42,3 +43,4 @@ def test_the_target_is_replaced_or_refused_if_numba_has_it_already(before, targe
     command = [sys.executable, "-c", ON_ARM.format(before)]
     done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=100)
     assert done.stdout == target and "cannot run code for x86-64-v3" in done.stderr
+    assert "AssertionError" not in done.stderr
