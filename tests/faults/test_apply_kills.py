@@ -33,7 +33,7 @@ def test_a_kill_leaves_one_whole_set_and_the_call_finishes_after_the_restart(
 
     def apply(number, timeout_s):
         with cluster.client(timeout_s=timeout_s) as client:
-            return client.apply("s", generation(number))
+            return client.apply("s", generation(number), allow_empty=True)
 
     def restart_after(point):
         wait_until(lambda: not (tmp_path / point).exists(), f"a kill at {point}")

@@ -207,9 +207,9 @@ def test_a_discard_that_runs_again_leaves_newer_notifications(login, monkeypatch
     client.subscribe("x = 1")
     client.queue_put("q")
     client.publish([{"x": 1}])
-    original = client._session.ask
+    original = client._session.send
     with monkeypatch.context() as patch:
-        patch.setattr(type(client._session), "ask", lambda _, *asked: sent.append(asked) or original(*asked))
+        patch.setattr(type(client._session), "send", lambda _, *asked: sent.append(asked) or original(*asked))
         assert client.queue_discard("q", all_owners=True) == 1
     client.publish([{"x": 1}])
     ask(client, *sent[-1])  # under a new id, so the cluster does not know it, as after a restart
