@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import contextlib
-import csv
 import io
 import re
 from collections import Counter
@@ -14,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.readers.csv_quotes import Splitter
+from pubsub_cluster.readers.csv_quotes import Splitter, csv
 
 SAMPLE_SIZE_BYTES = 1 << 18
 SAMPLE_ROWS = 200

@@ -6,10 +6,15 @@ rows can silently become one. This module notices such rows, and looks for anoth
 
 from __future__ import annotations
 
-import csv
+import importlib.util
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
+
+# An instance of our own, because the module's limit on a cell's size would change for the whole process.
+_spec: Any = importlib.util.find_spec("_csv")
+_spec.loader.exec_module(csv := importlib.util.module_from_spec(_spec))
+csv.field_size_limit(32 << 20)  # twice the longest line
 
 OPEN = "a quote is never closed"
 _NESTED = re.compile(r"\([^()]*\)|\[[^\[\]]*\]|'[^'\n]*'")
@@ -113,7 +118,7 @@ class Splitter(NamedTuple):
         starts = (f'{self.separator}{" " * self.is_padded}"', '\n"')
         return '"' in text and (text.startswith('"') or any(each in text for each in starts))
 
-    def _despite(self, error: csv.Error, lines: list[str]) -> tuple[list[str], str]:
+    def _despite(self, error: Exception, lines: list[str]) -> tuple[list[str], str]:
         """Accept spaces after a closing quote, which align columns."""
         spaces = rf'(?<=") +(?={re.escape(self.separator)}|\r?$)'
         try:

@@ -8,7 +8,7 @@ import pytest
 
 # A fresh process, since imports count too. What other libraries do at their own import is not our change.
 PROGRAM = """
-import asyncio, ctypes, gc, locale, logging, os, resource, signal, socket, sys, threading, warnings
+import asyncio, csv, ctypes, gc, locale, logging, os, resource, signal, socket, sys, threading, warnings
 from pathlib import Path
 from unittest import mock
 import numba, numpy, zmq
@@ -29,6 +29,7 @@ def state():
         "logging": [(one.level, list(one.handlers), one.manager.disable) for one in (root, own)],
         "gc": (gc.isenabled(), gc.get_threshold(), gc.get_freeze_count() > frozen),
         "interpreter": (sys.getswitchinterval(), sys.getrecursionlimit(), list(sys.path)),
+        "csv": csv.field_size_limit(),
         "hooks": (sys.excepthook, threading.excepthook, sys.unraisablehook),
         "system": (os.getcwd(), umask, os.nice(0), resource.getrlimit(resource.RLIMIT_NOFILE)),
         "libraries": (numpy.geterr(), socket.getdefaulttimeout(), locale.setlocale(locale.LC_ALL)),
@@ -78,8 +79,12 @@ with ps.Cluster(pin=False) as cluster, cluster.client() as client:
 """,
     ),
     "files": (
-        "yaml",
+        "yaml openpyxl",
         """
+(book := openpyxl.Workbook()).active.append(["a", "b"])
+book.active.append([2, "x"])
+book.save(folder / "events.xlsx")
+assert list(ps.read_events(folder / "events.xlsx"))
 (folder / "rules.yaml").write_text("- expr: a > 1")
 (folder / "events.csv").write_text("a,b\\n2,x\\n")
 assert list(ps.read_subscriptions(folder / "rules.yaml")) and list(ps.read_events(folder / "events.csv"))

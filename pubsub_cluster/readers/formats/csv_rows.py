@@ -7,7 +7,6 @@ finds the separator and the header, and `csv_cells` converts the cells to values
 
 from __future__ import annotations
 
-import csv
 import io
 import re
 from collections.abc import Callable, Iterator, Sequence
@@ -126,7 +125,6 @@ class CsvParser:
     def __init__(
         self, source: Source, dialect: CsvDialect, on_bad: Callable[[int, EventError], None]
     ) -> None:
-        csv.field_size_limit(max(csv.field_size_limit(), 2 * LINE_SIZE_BYTES_MAX))
         self._source, self._dialect, self._on_bad = source, dialect, on_bad
         self._splitter = Splitter(
             dialect.separator, len(dialect.columns), dialect.is_padded, source.options.quotes
