@@ -123,13 +123,28 @@ def test_latest_reads_what_retention_has_left(topics, cluster, admin, caplog):
     cases.check_latest_reads_what_retention_has_left(topics, cluster, caplog, fill)
 
 
-@each_group_protocol
-def test_a_new_topic_is_read_whole_after_a_restart(topics, cluster, admin, group):
+@pytest.fixture
+def recreate(topics, admin):
     def recreate():
         admin.delete_topics([topics.input])[topics.input].result(WAIT_S_MAX)
         admin.create_topics([NewTopic(topics.input, PARTITIONS)])[topics.input].result(WAIT_S_MAX)
 
+    return recreate
+
+
+@each_group_protocol
+def test_a_new_topic_is_read_whole_after_a_restart(topics, cluster, recreate, group):
     cases.check_a_new_topic_is_read_whole_after_a_restart(topics, cluster, recreate, 10, group)
+
+
+@each_group_protocol
+def test_a_new_topic_that_has_outgrown_the_offsets_is_read_whole(topics, cluster, recreate, group):
+    cases.check_a_new_topic_that_has_outgrown_the_offsets_is_read_whole(topics, cluster, recreate, 150, group)
+
+
+@each_group_protocol
+def test_a_topic_that_is_replaced_between_two_runs_is_read_whole(topics, cluster, recreate, group):
+    cases.check_a_topic_that_is_replaced_between_two_runs_is_read_whole(topics, cluster, recreate, group)
 
 
 def test_a_wait_beyond_the_poll_interval_repeats_nothing(topics, cluster, caplog):

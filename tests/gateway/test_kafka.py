@@ -205,6 +205,16 @@ def test_a_new_topic_is_read_whole_after_a_restart(broker, topics, cluster, earl
     )
 
 
+@pytest.mark.parametrize(
+    ("count", "group"), [(150, cases.SHORT_SESSION), (100, {"group.protocol": "consumer"})]
+)
+def test_a_new_topic_that_has_outgrown_the_offsets_is_read_whole(broker, topics, cluster, count, group):
+    recreate = partial(broker.recreate, topics.input, PARTITIONS)
+    cases.check_a_new_topic_that_has_outgrown_the_offsets_is_read_whole(
+        topics, cluster, recreate, count, group
+    )
+
+
 def test_an_offset_beyond_the_end_is_replaced_at_the_start(topics, cluster):
     topics.send([cases.EVENT] * 10)
     topics.commit(0, 100)

@@ -52,8 +52,12 @@ class Topics:
         """The committed offset of each input partition; negative where there is none."""
         return [one.offset for one in self._reader.committed(_partitions(self.input), WAIT_S_MAX)]
 
-    def commit(self, partition, offset):
-        self._reader.commit(offsets=[TopicPartition(self.input, partition, offset)], asynchronous=False)
+    def metadata(self, partition):
+        return self._reader.committed([TopicPartition(self.input, partition)], WAIT_S_MAX)[0].metadata
+
+    def commit(self, partition, offset, metadata=""):
+        offsets = [TopicPartition(self.input, partition, offset, metadata)]
+        self._reader.commit(offsets=offsets, asynchronous=False)
 
     def bounds(self, partition):
         """The offsets that a partition of the input still has."""

@@ -28,6 +28,7 @@ class MockBroker:
         self._host = _Pointer(library.rd_kafka_new(0, config, error, len(error)))
         self._cluster = _Pointer(library.rd_kafka_mock_cluster_new(self._host, 1))
         library.rd_kafka_mock_group_initial_rebalance_delay_ms(self._cluster, 0)
+        library.rd_kafka_mock_set_controller_id(self._cluster, 1)  # or `describe_topics` times out
         self.servers = library.rd_kafka_mock_cluster_bootstraps(self._cluster).decode()
 
     def close(self):

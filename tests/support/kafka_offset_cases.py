@@ -5,6 +5,7 @@ Each takes `Topics` and a `Cluster` in which ``{"n": 1}`` matches.
 
 import contextlib
 import json
+import threading
 import time
 import uuid
 
@@ -84,6 +85,46 @@ def check_a_new_topic_is_read_whole_after_a_restart(topics, cluster, recreate, e
             until(lambda: topics.committed() == early_count)
         assert topics.committed() == early_count
         send_new(topics, range(early_count, 150))
+        with running(topics.bridge(client, properties)) as until:
+            until(lambda: topics.committed() == 150)
+    assert new_numbers(topics) == set(range(150))
+
+
+def check_a_new_topic_that_has_outgrown_the_offsets_is_read_whole(
+    topics, cluster, recreate, count, properties
+):
+    """The bridge is held, so that it cannot see the new topic while that is shorter than the old one."""
+    topics.send([EVENT] * 100)
+    with cluster.client() as client:
+        bridge, turn = topics.bridge(client, properties), threading.Lock()
+        read = bridge._read
+
+        def read_in_turn():
+            time.sleep(0.01)
+            with turn:
+                return read()
+
+        bridge._read = read_in_turn
+        with running(bridge) as until:
+            until(lambda: topics.committed() == 100)
+            with turn:
+                bridge._consumer.pause(assigned := bridge._consumer.assignment())
+                recreate()
+                send_new(topics, range(count))
+                bridge._consumer.resume(assigned)
+            until(lambda: new_numbers(topics) == set(range(count)))
+
+
+def check_a_topic_that_is_replaced_between_two_runs_is_read_whole(topics, cluster, recreate, properties):
+    """A broker drops the offsets of a deleted topic, but a late commit brings them back."""
+    topics.send([EVENT] * 100)
+    with cluster.client() as client:
+        with running(bridge := topics.bridge(client, properties)) as until:
+            until(lambda: bridge.totals.record_count == 100)
+        metadata = topics.metadata(0)
+        recreate()
+        send_new(topics, range(150))
+        topics.commit(0, 100, metadata)
         with running(topics.bridge(client, properties)) as until:
             until(lambda: topics.committed() == 150)
     assert new_numbers(topics) == set(range(150))

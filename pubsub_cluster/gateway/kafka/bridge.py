@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from pubsub_cluster.base.errors import ForbiddenError, PubSubError
 from pubsub_cluster.client import Client
@@ -66,7 +67,7 @@ class Bridge:
         self._commits = CommitMonitor(settings)
         self._producer = new_client(Producer, "producer", settings)
         self._consumer = new_client(Consumer, "consumer", settings, on_commit=self._commits.on_commit)
-        self._positions = Positions(self._consumer, settings)
+        self._positions = Positions(self._consumer, new_client(AdminClient, "consumer", settings), settings)
         self._skipped: list[list[TopicPartition]] = []  # by topic, to start at their ends if the group is new
         self._size_bytes_max = settings.record_size_bytes_max()
         self._unpolled_s_max = min(UNPOLLED_S_MAX, settings.poll_interval_s_max() / 3)
@@ -125,6 +126,7 @@ class Bridge:
 
     def _read(self) -> bool:
         """Poll the consumer, which also runs its callbacks; return whether there were records."""
+        self._positions.check_topics()
         messages = self._consumer.consume(self._settings.batch_records, POLL_S)
         if self._failure is not None:
             raise self._failure

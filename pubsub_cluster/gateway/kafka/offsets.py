@@ -36,7 +36,7 @@ def commit_ends(consumer: Consumer, partitions: list[TopicPartition], settings: 
     """
     if all(one.offset < 0 for one in committed(consumer, partitions, settings)):
         # Resolved once: a retry must not skip what has arrived since.
-        ends = _retried(lambda: [_end_of(consumer, one) for one in partitions], "read", settings)
+        ends = retried(lambda: [_end_of(consumer, one) for one in partitions], "read", settings)
         commit(consumer, ends, settings)
 
 
@@ -44,19 +44,20 @@ def committed(
     consumer: Consumer, partitions: list[TopicPartition], settings: Settings
 ) -> list[TopicPartition]:
     """Return the group's offsets, which are negative where it has none."""
-    return _retried(lambda: consumer.committed(partitions, START_S_MAX), "read", settings)
+    return retried(lambda: _checked(consumer.committed(partitions, START_S_MAX)), "read", settings)
 
 
 def commit(consumer: Consumer, offsets: list[TopicPartition], settings: Settings) -> None:
     """Commit the offsets at which reading starts, and wait for the broker."""
-    _retried(lambda: consumer.commit(offsets=offsets, asynchronous=False), "committed", settings)
+    retried(lambda: _checked(consumer.commit(offsets=offsets, asynchronous=False)), "committed", settings)
 
 
-def _retried(call: Callable[[], list[TopicPartition]], done: str, settings: Settings) -> list[TopicPartition]:
+def retried[Result](call: Callable[[], Result], done: str, settings: Settings) -> Result:
+    """Make a call that the starting offsets depend on, and repeat it after errors that may pass."""
     deadline_s = time.monotonic() + START_S_MAX
     while True:
         try:
-            return _checked(call())
+            return call()
         except KafkaException as error:
             if error.args[0].code() not in RETRIABLE_ERRORS or time.monotonic() > deadline_s:
                 raise PubSubError(

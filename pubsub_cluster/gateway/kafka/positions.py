@@ -2,20 +2,30 @@
 
 librdkafka then fetches from the earlier offset, but leaves its own position where it was. It would report
 that position, and resume from it after a pause. Its background commits never go back either.
+
+A new topic may have outgrown the old offsets, so only its id gives it away. Each offset is committed with the
+id that the topic had before its records were fetched. A change that this bridge misses is therefore still
+noticed by the partition's next owner.
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
+import time
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka.admin import AdminClient
 
-from pubsub_cluster.gateway.kafka.offsets import commit, committed, store
+from pubsub_cluster.gateway.kafka.offsets import commit, committed, retried, store
 from pubsub_cluster.gateway.kafka.settings import Settings
+from pubsub_cluster.gateway.kafka.topic_ids import Partition, topic_ids
 
 QUERY_S_MAX = 1.0
+CHECK_INTERVAL_S = 1.0
+LABEL = "pubsub-cluster"  # begins the metadata of a committed offset
 
 log = logging.getLogger(__name__)
 
@@ -26,11 +36,13 @@ class _Run:
 
     topic: str
     partition: int
+    topic_id: str  # empty if the partition did not exist
     next_offset: int
     stored_offset: int
 
-    def at(self, offset: int) -> TopicPartition:
-        return TopicPartition(self.topic, self.partition, offset)
+    def at(self, offset: int, leader_epoch: int | None = None) -> TopicPartition:
+        epoch = -1 if leader_epoch is None else leader_epoch
+        return TopicPartition(self.topic, self.partition, offset, f"{LABEL} {self.topic_id}", epoch)
 
 
 class Position(NamedTuple):
@@ -43,14 +55,30 @@ class Position(NamedTuple):
 class Positions:
     """Follows the partitions that a consumer is assigned."""
 
-    def __init__(self, consumer: Consumer, settings: Settings) -> None:
-        self._consumer, self._settings = consumer, settings
+    def __init__(self, consumer: Consumer, admin: AdminClient, settings: Settings) -> None:
+        self._consumer, self._admin, self._settings = consumer, admin, settings
+        self._check_at_s = 0.0
         self._runs: dict[tuple[str | None, int | None], _Run] = {}
 
     def assign(self, partitions: list[TopicPartition]) -> None:
-        """Start at the committed offsets."""
-        for one in committed(self._consumer, partitions, self._settings) if partitions else ():
-            self._runs[one.topic, one.partition] = _Run(one.topic, one.partition, one.offset, one.offset)
+        """Start at the committed offsets, unless they are those of a deleted topic. Call before fetching."""
+        if not partitions:
+            return
+        topics = [one.topic for one in partitions]
+        ids = retried(lambda: topic_ids(self._admin, topics, QUERY_S_MAX * 5), "read", self._settings)
+        starts = []
+        for one in committed(self._consumer, partitions, self._settings):
+            topic_id, offset = ids.get((one.topic, one.partition), ""), one.offset
+            match (one.metadata or "").split(" "):
+                case [label, read_id] if label == LABEL and read_id != topic_id:
+                    _log_new_topic(one.topic, one.partition)
+                    offset = 0
+            run = _Run(one.topic, one.partition, topic_id, offset, offset)
+            self._runs[one.topic, one.partition] = run
+            if topic_id and offset >= 0 and run.at(offset).metadata != one.metadata:
+                starts.append(run.at(offset))
+        if starts:  # librdkafka reads them back when the callback has returned
+            commit(self._consumer, starts, self._settings)
 
     def revoke(self, partitions: list[TopicPartition]) -> None:
         """Leave the unfinished records to the next owner."""
@@ -72,9 +100,20 @@ class Positions:
                 self._log_removed(run, offset)
             run.next_offset = offset + 1
             taken.append(record)
+        ids = self._ids() if gone_back else {}
         for run, offset in gone_back.items():
-            self._rewind(run, offset)
+            self._rewind(run, offset, ids)
         return taken
+
+    def check_topics(self) -> None:
+        """From time to time, go back to the start of each topic that has a new id."""
+        if time.monotonic() >= self._check_at_s:
+            ids = self._ids()
+            for run in list(self._runs.values()):
+                if ids.get((run.topic, run.partition), run.topic_id) != run.topic_id:
+                    with contextlib.suppress(KafkaException):  # librdkafka may not know the partition yet
+                        self._rewind(run, 0, ids)
+            self._check_at_s = time.monotonic() + CHECK_INTERVAL_S
 
     def check_ends(self, asks_always: bool = False) -> None:
         """Go back to the start of each partition that now ends before its position.
@@ -91,7 +130,7 @@ class Positions:
                 if bounds is None:  # do not wait for each partition; the next call asks again
                     return
                 if bounds[1] < run.next_offset:
-                    self._rewind(run, bounds[0])
+                    self._rewind(run, bounds[0], self._ids())
 
     def current(self) -> list[Position]:
         """Return the offsets after all that was taken, including transaction markers and aborted records."""
@@ -99,7 +138,7 @@ class Positions:
         for one in self._consumer.position(self._consumer.assignment()):
             if one.offset >= 0 and (run := self._runs.get((one.topic, one.partition))):
                 run.next_offset = max(run.next_offset, one.offset)
-                positions.append(Position(run, one))
+                positions.append(Position(run, run.at(one.offset, one.leader_epoch)))
         return positions
 
     def store(self, positions: list[Position]) -> None:
@@ -109,13 +148,28 @@ class Positions:
         for run, one in valid:
             run.stored_offset = one.offset
 
-    def _rewind(self, run: _Run, offset: int) -> None:
-        text = "the offsets of %s/%d went back from %d; reading on from %d"
-        log.warning(text, run.topic, run.partition, run.next_offset, offset)
+    def _ids(self) -> dict[Partition, str]:
+        """Return nothing if Kafka does not answer; the next check asks again."""
+        try:
+            return topic_ids(self._admin, (run.topic for run in self._runs.values()), QUERY_S_MAX)
+        except KafkaException:
+            return {}
+
+    def _rewind(self, run: _Run, offset: int, ids: dict[Partition, str]) -> None:
+        """Begin a new pass at `offset`, or at the start if the topic has a new id."""
+        topic_id = ids.get((run.topic, run.partition), run.topic_id)
+        if is_new := topic_id != run.topic_id:
+            offset = 0
         self._consumer.seek(run.at(offset))  # this resets librdkafka's position
+        if is_new:
+            _log_new_topic(run.topic, run.partition)
+        else:
+            text = "the offsets of %s/%d went back from %d; reading on from %d"
+            log.warning(text, run.topic, run.partition, run.next_offset, offset)
         # After a truncation, records before `offset` may still be unfinished.
         safe_offset = min(run.stored_offset, offset)
-        self._runs[run.topic, run.partition] = _Run(run.topic, run.partition, offset, safe_offset)
+        run = _Run(run.topic, run.partition, topic_id, offset, safe_offset)
+        self._runs[run.topic, run.partition] = run
         if safe_offset >= 0:
             store(self._consumer, [run.at(safe_offset)])
             commit(self._consumer, [run.at(safe_offset)], self._settings)
@@ -129,3 +183,7 @@ class Positions:
     def _fetched_bounds(self, run: _Run) -> tuple[int, int]:
         """Return a partition's start and end as of the last fetch; negative if it failed."""
         return self._consumer.get_watermark_offsets(run.at(0), cached=True) or (-1, -1)
+
+
+def _log_new_topic(topic: str, partition: int) -> None:
+    log.warning("the topic %s was created again; reading partition %d from its start", topic, partition)
