@@ -175,7 +175,7 @@ class Components:
         self.self_check = SelfCheck(config.self_check_rows)
         self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()
-        self._outbox_store = outbox = self._open_outbox()
+        self.outbox_store = outbox = self._open_outbox()
         if config.site_credentials is not None:  # after a restore, which may have replaced the accounts
             ensure_site_credentials(self.access.accounts, Path(config.site_credentials), config.listen)
             self.access = AccessControl(self.access.accounts, config.injected_clock)
@@ -396,7 +396,7 @@ class Components:
 
     def skip_lost_changes(self) -> None:
         """Once the catalogue is loaded, keep the handles and versions of lost changes from coming again."""
-        registry, outbox = self.registry, self._outbox_store
+        registry, outbox = self.registry, self.outbox_store
         if self._earlier_mark is not None:
             self._continue_after(self._earlier_mark)
         # Changes are rarer than notifications, so the lost host has not reached this version either.

@@ -1,18 +1,23 @@
-"""Requests that publish events, or show recent ones."""
+"""Requests that publish events, keep a publisher's place in its source, or show recent events."""
 
 from __future__ import annotations
 
 from typing import Annotated
 
+import msgspec
+
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.coordinator.access import rules
+from pubsub_cluster.coordinator.queues.store.bookmarks import BOOKMARK_LENGTH_MAX, BOOKMARKS_MAX, digest_of
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
 from pubsub_cluster.coordinator.requests.fields import (
     Inline,
+    converted,
     integer,
     or_null,
 )
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol import replies
 from pubsub_cluster.protocol.messages import Op, PublishHeader, query_words
@@ -34,6 +39,29 @@ class Publish(Request[replies.Published], frozen=True):
 
     def handle(self, call: Call) -> None:
         raise ProtocolError("the header of a publish request cannot be read")
+
+
+class _Exchange(msgspec.Struct, frozen=True):
+    values: Annotated[
+        dict[str, Annotated[str, msgspec.Meta(max_length=BOOKMARK_LENGTH_MAX)] | None],
+        msgspec.Meta(max_length=BOOKMARKS_MAX),
+    ]
+    epoch: str = ""
+
+
+@Declaration(Op.BOOKMARKS, rules.PUBLISHER, Effect.REPEATABLE, needs_figures=False)
+class Bookmarks(Request[replies.KeptBookmarks], frozen=True):
+    """Returns bookmarks and stores new values, unless the sender has yet to learn of a recovery."""
+
+    exchange: Annotated[_Exchange, converted(_Exchange, "bookmarks")]
+
+    def handle(self, call: Call) -> Steps[replies.KeptBookmarks]:
+        outbox, tenant, values = call.parts.outbox_store, call.who.scope.tenant, self.exchange.values
+        cluster = digest_of(f"{call.parts.store.first_lineage} {tenant}")  # no account may know a lineage
+        if (epoch := digest_of(f"{cluster} {outbox.first_sequence}")) != self.exchange.epoch:
+            values = dict.fromkeys(values)
+        found = yield from outbox.exchange_bookmarks(tenant, values)
+        return {"cluster": cluster, "epoch": epoch, "values": found}
 
 
 @Declaration(Op.SAMPLE, rules.READER, Effect.REPEATABLE)

@@ -1,4 +1,4 @@
-"""What a stream asks of a cluster to keep up with its subscriptions and queues. Internal."""
+"""What streams and bridges ask of a cluster to keep up with it. Internal."""
 
 from __future__ import annotations
 
@@ -44,6 +44,15 @@ def row_pages(client: Client) -> Iterator[Message]:
 def keyed_queue_orders(client: Client) -> list[str | None]:
     """Return the distinct ``order_by`` of the tenant's queues that have a ``key``; None stands for none."""
     return sorted(_ask(client, Op.ORDERS).header["result"], key=lambda one: one or "")
+
+
+def exchange_bookmarks(
+    client: Client, epoch: str, values: dict[str, str | None], timeout_s: float
+) -> dict[str, Any]:
+    """Return the reply to `bookmarks`. The client must have made a call before."""
+    session, fields = client._session, {"epoch": epoch, "values": values}
+    with session:
+        return run(session.wait(session.submit(Op.BOOKMARKS, fields, (), timeout_s))).header
 
 
 def _ask(client: Client, op: Op, /, **fields: Any) -> Message:

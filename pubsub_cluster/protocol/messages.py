@@ -53,6 +53,7 @@ class Op(enum.StrEnum):
     CHANGES = "changes"
     ROWS = "rows"
     ORDERS = "orders"
+    BOOKMARKS = "bookmarks"
     EXPLAIN = "explain"
     SEARCH = "search"
     HISTORY = "history"

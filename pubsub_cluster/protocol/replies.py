@@ -167,6 +167,14 @@ class Erased(TypedDict):
     next: list[int] | None
 
 
+class KeptBookmarks(TypedDict):
+    """The bookmarks as they were before the request. `cluster` survives a recovery, and `epoch` does not."""
+
+    cluster: str
+    epoch: str
+    values: dict[str, str]
+
+
 class Forgotten(TypedDict):
     """Whether the durable receiver existed."""
 

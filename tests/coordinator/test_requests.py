@@ -46,6 +46,7 @@ VALID = [
     ("changes", {}),
     ("rows", {}),
     ("orders", {}),
+    ("bookmarks", {"values": {"x": "1"}}),
     ("search", {"text": "n"}),
     (
         "publish",

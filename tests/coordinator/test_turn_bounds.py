@@ -98,6 +98,8 @@ def samples(cluster, size, is_one_batch, folder):
     yield "idle", partial(cluster.advance, 1)
     for op in (Op.PING, Op.WHOAMI, Op.STATUS, Op.SAMPLE, Op.TAIL, Op.ORDERS):
         yield op.value, ask(op)
+    epoch = ask(Op.BOOKMARKS, values={})().header["epoch"]
+    yield "bookmarks", ask(Op.BOOKMARKS, epoch=epoch, values={"source": "1"})
     yield "history", ask(Op.HISTORY, since=int(time.time() * 1e6))
     yield "hello", ask(Op.HELLO, client="c", version=1)
     _, cursor = changed_ids(client, None)

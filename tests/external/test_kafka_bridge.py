@@ -147,6 +147,36 @@ def test_a_topic_that_is_replaced_between_two_runs_is_read_whole(topics, cluster
     cases.check_a_topic_that_is_replaced_between_two_runs_is_read_whole(topics, cluster, recreate, group)
 
 
+@each_group_protocol
+@pytest.mark.parametrize("is_left_running", [False, True], ids=["stopped", "running"])
+def test_a_recovery_takes_the_bridge_back(topics, cluster, caplog, tmp_path, group, is_left_running):
+    cases.check_a_recovery_takes_the_bridge_back(
+        topics, cluster, caplog, tmp_path / "backup", group, is_left_running
+    )
+
+
+def test_an_operators_reset_overrides_the_bookmark(topics, cluster):
+    with cluster.client() as client:
+        for skipped_count in 0, 5:
+            topics.send([cases.EVENT] * (skipped_count + 1))
+            topics.commit(0, (count := topics.count(topics.input)) - 1)
+            with running(topics.bridge(client)) as until:
+                until(lambda count=count: topics.committed() == count)
+    assert cases.result_positions(topics) == [(0, 0), (0, 6)]
+
+
+def test_latest_reads_a_topic_that_is_replaced_between_two_runs(topics, cluster, recreate, caplog):
+    with cluster.client() as client, caplog.at_level("INFO"):
+        with running(topics.bridge(client, cases.LATEST)) as until:
+            until(lambda: "assigned" in caplog.text)
+        recreate()
+        wait_until(lambda: max(topics.offsets()) < 0, "the broker has dropped the offsets")
+        cases.send_new(topics, range(10))
+        with running(topics.bridge(client, cases.LATEST)) as until:
+            until(lambda: topics.committed() == 10)
+    assert cases.new_numbers(topics) == set(range(10))
+
+
 def test_a_wait_beyond_the_poll_interval_repeats_nothing(topics, cluster, caplog):
     cases.check_a_wait_beyond_the_poll_interval_repeats_nothing(topics, cluster, caplog)
 

@@ -13,21 +13,18 @@ import subprocess
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta
 
 import psutil
 import pytest
+from confluent_kafka import Consumer, TopicPartition
 
 from pubsub_cluster import Client, PubSubError
-from tests.external.downloads import jars
-from tests.external.kafka_broker import BROKER, WAIT_S, running_broker
+from tests.external.kafka_broker import WAIT_S, running_broker
 from tests.support.clusters import wait_until
-from tests.support.operator_shell import ARCHIVE_SCRIPT, ROOT, environment, shell, write_program
+from tests.support.operator_shell import ARCHIVE_SCRIPT, ROOT, environment, shell
 
 pytestmark = [pytest.mark.external, pytest.mark.cluster]
 MANUAL = (ROOT / "docs/operations/backup.md").read_text()
-TOOLS = BROKER.replace("kafka_2.13", "kafka-tools")
-LAG_ALLOWANCE = timedelta(minutes=5)
 DUE_S = 25  # of digests and held alarms: enough to take a backup and send the next events
 
 
@@ -36,7 +33,7 @@ def commands_under(heading):
     return [block.strip() for block in re.findall(r"```sh\n(.*?)```", section, re.DOTALL)]
 
 
-UNPACK, START, REPEAT_CHANGES, RESET, BRIDGE, SHOW_LAG, RESUME = commands_under("When the host is lost")
+UNPACK, START, REPEAT_CHANGES, BRIDGE, RESUME = commands_under("When the host is lost")
 [REHEARSE] = commands_under("Rehearsing a recovery")
 
 
@@ -50,9 +47,6 @@ class Site:
         (folder / "cluster.toml").write_text(
             'shards = 1\nreplicas = 1\npin = false\nwebhook_allow = ["127.0.0.1"]\n'
         )
-        tool = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"  # what Kafka's script runs
-        java = f"java -XX:TieredStopAtLevel=1 -cp '{jars(TOOLS)}/*'"
-        write_program(folder / "kafka-consumer-groups.sh", f'exec {java} {tool} "$@"')
 
     def run(self, commands, **options):
         return shell(commands, self.folder, self.data_dir, BROKERS=self.kafka.servers, **options)
@@ -67,8 +61,10 @@ class Site:
         )
         self._event_count += len(events)
 
-    def has_caught_up(self):
-        return re.findall(r" listings +\d+ +\S+ +\S+ +(\S+)", self.run(SHOW_LAG)) == ["0"]
+    def has_no_lag(self):
+        settings = {"bootstrap.servers": self.kafka.servers, "group.id": "pubsub-cluster.alerts"}
+        with contextlib.closing(Consumer(settings)) as consumer:
+            return consumer.committed([TopicPartition("listings", 0)], WAIT_S)[0].offset == self._event_count
 
     def wait_for(self, *messages):
         wait_until(lambda: set(messages) <= set(self.sent), f"{messages} are sent", WAIT_S)
@@ -76,9 +72,13 @@ class Site:
     @contextlib.contextmanager
     def bridge(self):
         env = environment(self.folder, self.data_dir, BROKERS=self.kafka.servers)
-        with subprocess.Popen(["sh", "-c", f"exec {BRIDGE}"], env=env) as process:
+        log = self.folder / "bridge.log"
+        with (
+            log.open("w") as file,
+            subprocess.Popen(["sh", "-c", f"exec {BRIDGE}"], env=env, stderr=file) as process,
+        ):
             try:
-                yield
+                yield log
             finally:
                 process.terminate()
 
@@ -205,18 +205,17 @@ def test_the_manuals_recovery_misses_nothing_and_repeats_only_what_followed_the_
             wait_until_drained(client)
             site.run(REHEARSE, ARCHIVE=archive)  # the copy's timers are due by now
             site.produce(door("unsent"), listing("unsent"), listing("for cat", "auction"))
-            wait_until(site.has_caught_up, "the bridge has no lag", WAIT_S)
+            wait_until(site.has_no_lag, "the bridge has no lag", WAIT_S)
             lose_host(client, site.data_dir)
         assert Counter(site.sent) == Counter(may_repeat)
         site.sent.clear()
         site.produce(listing("during the outage"))
 
         site.run(UNPACK, ARCHIVE=archive)
-        began = datetime.fromisoformat(re.search("starting from a backup of (.+) UTC", site.run(START))[1])
+        assert "starting from a backup of" in site.run(START)
         site.run(REPEAT_CHANGES)
-        site.run(RESET, REPLAY_FROM=f"{began - LAG_ALLOWANCE:%Y-%m-%dT%H:%M:%S}.000Z")
-        with site.bridge():
-            wait_until(site.has_caught_up, "the bridge has no lag", WAIT_S)
+        with site.bridge() as log:
+            wait_until(lambda: "caught up" in log.read_text(), "the bridge has caught up", WAIT_S)
             assert not site.sent
             site.run(RESUME)
             site.produce(listing("last"), door("last"))

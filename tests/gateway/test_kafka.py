@@ -215,6 +215,58 @@ def test_a_new_topic_that_has_outgrown_the_offsets_is_read_whole(broker, topics,
     )
 
 
+@pytest.fixture
+def own_cluster():
+    with Cluster(workers=1, pin=False) as cluster:
+        with cluster.client() as client:
+            client.subscribe("n > 0")
+        yield cluster
+
+
+def count_read(topics, cluster, properties=()):
+    """Run a bridge until it has no lag, and return how many records it has read."""
+    count, properties = topics.count(topics.input), cases.SHORT_SESSION | dict(properties)
+    with cluster.client() as client, running(bridge := topics.bridge(client, properties)) as until:
+        until(lambda: bridge.totals.record_count and topics.committed() == count)
+    return bridge.totals.record_count
+
+
+def test_a_recovery_takes_the_bridge_back(topics, own_cluster, caplog, tmp_path):
+    cases.check_a_recovery_takes_the_bridge_back(
+        topics, own_cluster, caplog, tmp_path / "backup", cases.SHORT_SESSION, False
+    )
+
+
+def test_a_backup_without_bookmarks_gets_all_records_but_a_new_cluster_none(
+    topics, cluster, own_cluster, tmp_path
+):
+    with own_cluster.client() as client:
+        client.backup(tmp_path / "backup")
+    topics.send([cases.EVENT] * 10)
+    assert count_read(topics, own_cluster) == 10
+    cases.recover(own_cluster, tmp_path / "backup")
+    topics.send([cases.EVENT])
+    assert count_read(topics, own_cluster) == 11
+    topics.send([cases.EVENT])
+    assert count_read(topics, cluster) == 1
+
+
+@pytest.mark.parametrize("comes_back", [True, False])
+def test_a_new_assignment_waits_for_the_bookmarks(topics, own_cluster, caplog, monkeypatch, comes_back):
+    monkeypatch.setattr("pubsub_cluster.gateway.kafka.bridge.STOP_S_MAX", 10 * comes_back)
+    topics.send([cases.EVENT])
+    outcome = contextlib.nullcontext() if comes_back else pytest.raises(PubSubError, match="while waiting")
+    with own_cluster.client() as client:
+        monkeypatch.setattr(client, "whoami", Mock(return_value=client.whoami()))
+        own_cluster.kill()
+        with outcome, running(topics.bridge(client)) as until:
+            until(lambda: "waiting for the cluster's bookmarks" in caplog.text)
+            if comes_back:
+                own_cluster.start()
+                until(lambda: topics.committed() == 1)
+    assert topics.count(topics.output) == comes_back
+
+
 def test_an_offset_beyond_the_end_is_replaced_at_the_start(topics, cluster):
     topics.send([cases.EVENT] * 10)
     topics.commit(0, 100)

@@ -33,12 +33,17 @@ def test_every_change_outlasts_a_kill_and_is_not_applied_twice(monkeypatch):
         assert reply.get("ok") and all(one["ok"] for one in reply.get("results", ())), reply
         return reply
 
+    def bookmarks():
+        reply = ask(request_frames(Op.BOOKMARKS, "show", {"values": {"source": None}}))
+        return reply["epoch"], reply["values"]
+
     def state():
         queues = {one["name"]: (one["backlog"], one["dead_letters"]) for one in client.queue_list()}
         return {
             "rules": sorted((one.id, one.handle, str(one.expression)) for one in client.subscriptions()),
             "queues": queues | {"mail": None},
             "receivers": sorted(one["name"] for one in client.status()["durable_receivers"]["receivers"]),
+            "bookmarks": bookmarks(),
             "accounts": client.account_list(),
             "quotas": client.quota("acme")["quotas"],
             "schema": ask(request_frames(Op.SCHEMA, "show", {"action": "show"})),
@@ -85,6 +90,7 @@ def test_every_change_outlasts_a_kill_and_is_not_applied_twice(monkeypatch):
         change(Op.ERASE, owner="eve")
         change(Op.SCHEMA, action="add_attribute", definition={"name": "at", "domain": "timestamp"})
         change(Op.TUNE, action="freeze")
+        change(Op.BOOKMARKS, epoch=bookmarks()[0], values={"source": "1"})
         change(Op.ACCOUNT, action="add", name="kim", settings={"roles": ["publisher"], **new_secrets()[0]})
         change(Op.ACCOUNT, action="quota", name="acme", settings={"subscriptions": 5})
         expected = state()

@@ -48,6 +48,10 @@ class Operator(User):
         await self.calls.search("v")
         for op in (Op.CHANGES, Op.ROWS, Op.ORDERS):
             await self.calls._session.ask(op, {})
+        epoch = (await self.calls._session.ask(Op.BOOKMARKS, {"values": {}})).header["epoch"]
+        await self.calls._session.ask(
+            Op.BOOKMARKS, {"epoch": epoch, "values": {"source": str(next(self._numbers))}}
+        )
         event = {"event_type": "reading", "batch": "", "room": "p0", "n": 0, "v": 9}
         await self.calls.dry_run([event])
         with contextlib.suppress(UnknownIdError):

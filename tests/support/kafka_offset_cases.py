@@ -5,6 +5,7 @@ Each takes `Topics` and a `Cluster` in which ``{"n": 1}`` matches.
 
 import contextlib
 import json
+import shutil
 import threading
 import time
 import uuid
@@ -128,6 +129,45 @@ def check_a_topic_that_is_replaced_between_two_runs_is_read_whole(topics, cluste
         with running(topics.bridge(client, properties)) as until:
             until(lambda: topics.committed() == 150)
     assert new_numbers(topics) == set(range(150))
+
+
+def recover(cluster, backup):
+    cluster.kill()
+    shutil.rmtree(cluster.data_dir)
+    shutil.copytree(backup, cluster.data_dir)
+    cluster.start()
+
+
+def check_a_recovery_takes_the_bridge_back(topics, cluster, caplog, backup, properties, is_left_running):
+    """The queue must get each record that the backup lacks, and no other."""
+
+    def send(numbers):
+        for number in numbers:
+            topics.send([json.dumps({"n": 1, "new": number})], number % 2)
+
+    def start():
+        return stack.enter_context(running(topics.bridge(client, properties)))
+
+    with cluster.client() as client, contextlib.ExitStack() as stack, caplog.at_level("INFO"):
+        client.queue_put("all")
+        send(range(10))
+        until = start()
+        until(lambda: "caught up" in caplog.text)
+        client.backup(backup)
+        send(range(10, 20))
+        until(lambda: topics.committed() == 20)
+        if not is_left_running:
+            stack.close()
+        caplog.clear()
+        recover(cluster, backup)
+        if not is_left_running:
+            send(range(20, 30))
+            until = start()
+        until(lambda: "caught up" in caplog.text)
+        client.queue_resume("all")
+        numbers = sorted(one.event["new"] for one in client.queue_receive("all", max=100))
+    assert numbers == list(range(20 if is_left_running else 30))
+    assert topics.committed() == len(numbers)
 
 
 @contextlib.contextmanager

@@ -3,6 +3,7 @@
 Batches pass each stage in order and none is skipped, so a stored offset covers only finished records. The
 cluster matches one batch while the loop produces the previous one and consumes the next. Every wait is
 short, because a consumer that is not polled loses its partitions and holds up its group's rebalances.
+Only a new assignment waits for as long as the cluster is away, since its bookmarks say where to start.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from pubsub_cluster.gateway.kafka.clients import check_topic, closing_clients, n
 from pubsub_cluster.gateway.kafka.decoding import Events, events_of
 from pubsub_cluster.gateway.kafka.errors import RETRIABLE_ERRORS, WARNING_INTERVAL_S, describe
 from pubsub_cluster.gateway.kafka.matching import MatchRequest, Outcome
-from pubsub_cluster.gateway.kafka.offsets import CommitMonitor, commit_ends
+from pubsub_cluster.gateway.kafka.offsets import CommitMonitor
 from pubsub_cluster.gateway.kafka.outbox import Outbox
 from pubsub_cluster.gateway.kafka.positions import Position, Positions
 from pubsub_cluster.gateway.kafka.records import Outgoing, Place, dead_letter, results
@@ -67,7 +68,8 @@ class Bridge:
         self._commits = CommitMonitor(settings)
         self._producer = new_client(Producer, "producer", settings)
         self._consumer = new_client(Consumer, "consumer", settings, on_commit=self._commits.on_commit)
-        self._positions = Positions(self._consumer, new_client(AdminClient, "consumer", settings), settings)
+        admin = new_client(AdminClient, "consumer", settings)
+        self._positions = Positions(self._consumer, admin, client, settings)
         self._skipped: list[list[TopicPartition]] = []  # by topic, to start at their ends if the group is new
         self._size_bytes_max = settings.record_size_bytes_max()
         self._unpolled_s_max = min(UNPOLLED_S_MAX, settings.poll_interval_s_max() / 3)
@@ -126,7 +128,7 @@ class Bridge:
 
     def _read(self) -> bool:
         """Poll the consumer, which also runs its callbacks; return whether there were records."""
-        self._positions.check_topics()
+        self._positions.check()
         messages = self._consumer.consume(self._settings.batch_records, POLL_S)
         if self._failure is not None:
             raise self._failure
@@ -229,8 +231,8 @@ class Bridge:
     def _on_assign(self, _: Consumer, partitions: list[TopicPartition]) -> None:
         try:
             while self._skipped:  # only once: a partition or topic that appears later is read whole
-                commit_ends(self._consumer, self._skipped.pop(), self._settings)
-            self._positions.assign(partitions)
+                self._positions.skip_to_end(self._skipped.pop(), self._check_deadline)
+            self._positions.assign(partitions, self._check_deadline)
         except Exception as error:  # `_read` raises it, outside librdkafka's callback
             self._failure = error
         log.info("assigned: %s", ", ".join(f"{one.topic}/{one.partition}" for one in partitions) or "nothing")
@@ -244,7 +246,10 @@ class Bridge:
                     self._consumer.resume(partitions)
             except Exception as error:
                 self._failure = error
-        self._positions.revoke(partitions)
+        try:
+            self._positions.revoke(partitions)
+        except Exception as error:
+            self._failure = self._failure or error
 
     def _check_deadline(self) -> None:
         if time.monotonic() > self._deadline_s:

@@ -6,6 +6,9 @@ that position, and resume from it after a pause. Its background commits never go
 A new topic may have outgrown the old offsets, so only its id gives it away. Each offset is committed with the
 id that the topic had before its records were fetched. A change that this bridge misses is therefore still
 noticed by the partition's next owner.
+
+The offset also names the cluster that got the records, whose `bookmarks` may then take the bridge back. An
+offset without that label was set by an operator or an earlier release, and is taken as it is.
 """
 
 from __future__ import annotations
@@ -13,13 +16,18 @@ from __future__ import annotations
 import contextlib
 import logging
 import time
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from pubsub_cluster.gateway.kafka.offsets import commit, committed, retried, store
+from pubsub_cluster.base.errors import ClusterError
+from pubsub_cluster.client import Client
+from pubsub_cluster.gateway.kafka.bookmarks import Bookmark, Kept, exchange
+from pubsub_cluster.gateway.kafka.matching import RETRY_S
+from pubsub_cluster.gateway.kafka.offsets import commit, commit_ends, committed, retried, store
 from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.gateway.kafka.topic_ids import Partition, topic_ids
 
@@ -37,12 +45,14 @@ class _Run:
     topic: str
     partition: int
     topic_id: str  # empty if the partition did not exist
+    cluster: str
     next_offset: int
     stored_offset: int
+    first_end: int = -1  # where the partition ended when the pass began
 
     def at(self, offset: int, leader_epoch: int | None = None) -> TopicPartition:
-        epoch = -1 if leader_epoch is None else leader_epoch
-        return TopicPartition(self.topic, self.partition, offset, f"{LABEL} {self.topic_id}", epoch)
+        label, epoch = f"{LABEL} {self.topic_id} {self.cluster}", -1 if leader_epoch is None else leader_epoch
+        return TopicPartition(self.topic, self.partition, offset, label, epoch)
 
 
 class Position(NamedTuple):
@@ -55,35 +65,46 @@ class Position(NamedTuple):
 class Positions:
     """Follows the partitions that a consumer is assigned."""
 
-    def __init__(self, consumer: Consumer, admin: AdminClient, settings: Settings) -> None:
-        self._consumer, self._admin, self._settings = consumer, admin, settings
+    def __init__(self, consumer: Consumer, admin: AdminClient, client: Client, settings: Settings) -> None:
+        self._consumer, self._admin, self._client, self._settings = consumer, admin, client, settings
+        self._cluster = self._epoch = ""
+        self._is_behind = False
         self._check_at_s = 0.0
         self._runs: dict[tuple[str | None, int | None], _Run] = {}
 
-    def assign(self, partitions: list[TopicPartition]) -> None:
-        """Start at the committed offsets, unless they are those of a deleted topic. Call before fetching."""
+    def skip_to_end(self, partitions: list[TopicPartition], check_deadline: Callable[[], None]) -> None:
+        """Let the group start at the end of a topic that it has never read."""
+        wanted = [(one.topic, one.partition) for one in partitions]
+        if self._await_exchange(wanted, check_deadline).bookmarks.keys().isdisjoint(wanted):
+            commit_ends(self._consumer, partitions, self._settings)
+
+    def assign(self, partitions: list[TopicPartition], check_deadline: Callable[[], None]) -> None:
+        """Decide where to start, before anything is fetched. This waits for the cluster."""
         if not partitions:
             return
+        kept = self._await_exchange([(one.topic, one.partition) for one in partitions], check_deadline)
         topics = [one.topic for one in partitions]
         ids = retried(lambda: topic_ids(self._admin, topics, QUERY_S_MAX * 5), "read", self._settings)
         starts = []
         for one in committed(self._consumer, partitions, self._settings):
-            topic_id, offset = ids.get((one.topic, one.partition), ""), one.offset
-            match (one.metadata or "").split(" "):
-                case [label, read_id] if label == LABEL and read_id != topic_id:
-                    _log_new_topic(one.topic, one.partition)
-                    offset = 0
-            run = _Run(one.topic, one.partition, topic_id, offset, offset)
-            self._runs[one.topic, one.partition] = run
-            if topic_id and offset >= 0 and run.at(offset).metadata != one.metadata:
+            topic_id = ids.get((one.topic, one.partition), "")
+            offset = self._start(one, topic_id, kept)
+            run = _Run(one.topic, one.partition, topic_id, kept.cluster, offset, offset)
+            self._runs[one.topic, one.partition], self._is_behind = run, True
+            if topic_id and offset >= 0 and (offset, run.at(offset).metadata) != (one.offset, one.metadata):
                 starts.append(run.at(offset))
+        self._await_exchange([], check_deadline)  # first: a label without a bookmark means a recovery
         if starts:  # librdkafka reads them back when the callback has returned
             commit(self._consumer, starts, self._settings)
 
     def revoke(self, partitions: list[TopicPartition]) -> None:
         """Leave the unfinished records to the next owner."""
-        for one in partitions:
-            self._runs.pop((one.topic, one.partition), None)
+        try:
+            with contextlib.suppress(ClusterError):  # that owner then repeats a second's records
+                self._exchange()
+        finally:
+            for one in partitions:
+                self._runs.pop((one.topic, one.partition), None)
 
     def take(self, records: list[Message]) -> list[Message]:
         """Return the records to process. Where offsets have gone back, the rest is fetched again."""
@@ -105,14 +126,19 @@ class Positions:
             self._rewind(run, offset, ids)
         return taken
 
-    def check_topics(self) -> None:
-        """From time to time, go back to the start of each topic that has a new id."""
-        if time.monotonic() >= self._check_at_s:
+    def check(self) -> None:
+        """From time to time, store the bookmarks, and go back after a recovery or for a new topic."""
+        if self._runs and time.monotonic() >= self._check_at_s:
             ids = self._ids()
             for run in list(self._runs.values()):
                 if ids.get((run.topic, run.partition), run.topic_id) != run.topic_id:
                     with contextlib.suppress(KafkaException):  # librdkafka may not know the partition yet
                         self._rewind(run, 0, ids)
+            with contextlib.suppress(ClusterError):
+                self._exchange()
+                if self._is_behind and all([self._has_caught_up(run) for run in self._runs.values()]):
+                    self._is_behind = False
+                    log.info("caught up with the records that were waiting")
             self._check_at_s = time.monotonic() + CHECK_INTERVAL_S
 
     def check_ends(self, asks_always: bool = False) -> None:
@@ -148,6 +174,55 @@ class Positions:
         for run, one in valid:
             run.stored_offset = one.offset
 
+    def _start(self, one: TopicPartition, topic_id: str, kept: Kept) -> int:
+        """Return where to start, given the committed offset; negative for the earliest record."""
+        partition = one.topic, one.partition
+        if one.offset < 0 and self._settings.starts_at_end():  # the offsets expired, or went with their topic
+            bookmark = kept.bookmarks.get(partition)
+            return bookmark.offset if bookmark and bookmark.topic_id == topic_id else one.offset
+        match (one.metadata or "").split(" "):
+            case [label, read_id, _] if label == LABEL and read_id != topic_id:
+                _log_new_topic(*partition)
+                return 0
+            case [label, _, cluster] if label == LABEL:
+                if (offset := kept.limit(partition, Bookmark(topic_id, one.offset), cluster)) < one.offset:
+                    text = "the cluster has %s/%d only up to %d; going back from %d"
+                    log.warning(text, *partition, offset, one.offset)
+                return offset
+        return one.offset
+
+    def _exchange(self, wanted: Iterable[Partition] = ()) -> Kept:
+        """Store the bookmarks and read further ones. Go back if the cluster was recovered meanwhile."""
+        runs = {(run.topic, run.partition): run for run in self._runs.values()}
+        reached = {key: Bookmark(run.topic_id, max(run.stored_offset, 0)) for key, run in runs.items()}
+        kept = exchange(self._client, self._settings, self._epoch, dict.fromkeys(wanted) | reached)
+        if kept.epoch != self._epoch:
+            self._cluster = kept.cluster
+            for key, run in runs.items():
+                if run.next_offset >= 0:
+                    self._rewind(run, kept.limit(key, reached[key], run.cluster), {})
+                run.cluster = kept.cluster
+            self._epoch = kept.epoch
+        return kept
+
+    def _await_exchange(self, wanted: list[Partition], check_deadline: Callable[[], None]) -> Kept:
+        has_warned = False
+        while True:
+            try:
+                return self._exchange(wanted)
+            except ClusterError as error:
+                if not has_warned:
+                    has_warned = True
+                    log.warning("waiting for the cluster's bookmarks: %s", error.condition)
+            check_deadline()
+            time.sleep(RETRY_S)
+
+    def _has_caught_up(self, run: _Run) -> bool:
+        start, end = self._fetched_bounds(run)
+        if run.first_end < 0:
+            run.first_end = end
+        return 0 <= min(run.first_end, end) <= max(run.stored_offset, start)
+
     def _ids(self) -> dict[Partition, str]:
         """Return nothing if Kafka does not answer; the next check asks again."""
         try:
@@ -168,7 +243,10 @@ class Positions:
             log.warning(text, run.topic, run.partition, run.next_offset, offset)
         # After a truncation, records before `offset` may still be unfinished.
         safe_offset = min(run.stored_offset, offset)
-        run = _Run(run.topic, run.partition, topic_id, offset, safe_offset)
+        run, self._is_behind = (
+            _Run(run.topic, run.partition, topic_id, self._cluster, offset, safe_offset),
+            True,
+        )
         self._runs[run.topic, run.partition] = run
         if safe_offset >= 0:
             store(self._consumer, [run.at(safe_offset)])

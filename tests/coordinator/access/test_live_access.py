@@ -70,6 +70,7 @@ REQUESTS = {
     "changes": ("so", {}),
     "rows": ("so", {}),
     "orders": ("p", {}),
+    "bookmarks": ("p", {"values": {}}),
     "explain": ("so", {"id": "none", "holds": True}),
     "search": ("so", {"text": ""}),
     "history": ("o", {}),

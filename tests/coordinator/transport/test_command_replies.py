@@ -17,7 +17,7 @@ from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import wait_until
 from tests.support.command_replies import READS, ask_on_new_connection
 
-SAME_WHEN_REPEATED = {Op.LISTEN, Op.UNLISTEN, Op.ACKNOWLEDGE, Op.STOP}
+SAME_WHEN_REPEATED = {Op.BOOKMARKS, Op.LISTEN, Op.UNLISTEN, Op.ACKNOWLEDGE, Op.STOP}
 WORK = {Op.PUBLISH, Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE, Op.APPLY}
 COMMANDS = {one.op for one in DECLARATIONS.values() if one.effect is Effect.COMMAND}
 
