@@ -14,8 +14,6 @@ from pubsub_cluster.client.following import exchange_bookmarks
 from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.gateway.kafka.topic_ids import Partition
 
-ANSWER_S_MAX = 1.0
-
 
 class Bookmark(NamedTuple):
     """The offset before which all records are finished."""
@@ -40,7 +38,11 @@ class Kept(NamedTuple):
 
 
 def exchange(
-    client: Client, settings: Settings, epoch: str, bookmarks: Mapping[Partition, Bookmark | None]
+    client: Client,
+    settings: Settings,
+    epoch: str,
+    bookmarks: Mapping[Partition, Bookmark | None],
+    timeout_s: float,
 ) -> Kept:
     """Return the partitions' bookmarks, and store those given if `epoch` is still the cluster's.
 
@@ -55,7 +57,7 @@ def exchange(
         name: None if (one := bookmarks[partition]) is None else f"{one.topic_id} {one.offset}"
         for name, partition in partitions.items()
     }
-    reply, found = exchange_bookmarks(client, epoch, values, ANSWER_S_MAX), {}
+    reply, found = exchange_bookmarks(client, epoch, values, timeout_s), {}
     for name, value in reply["values"].items():
         topic_id, _, offset = value.partition(" ")
         found[partitions[name]] = Bookmark(topic_id, int(offset))

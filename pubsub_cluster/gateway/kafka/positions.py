@@ -31,7 +31,7 @@ from pubsub_cluster.gateway.kafka.offsets import commit, commit_ends, committed,
 from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.gateway.kafka.topic_ids import Partition, topic_ids
 
-QUERY_S_MAX = 1.0
+QUERY_S_MAX, START_QUERY_S_MAX = 1.0, 5.0  # an assignment cannot do without its answers
 CHECK_INTERVAL_S = 1.0
 LABEL = "pubsub-cluster"  # begins the metadata of a committed offset
 
@@ -84,7 +84,7 @@ class Positions:
             return
         kept = self._await_exchange([(one.topic, one.partition) for one in partitions], check_deadline)
         topics = [one.topic for one in partitions]
-        ids = retried(lambda: topic_ids(self._admin, topics, QUERY_S_MAX * 5), "read", self._settings)
+        ids = retried(lambda: topic_ids(self._admin, topics, START_QUERY_S_MAX), "read", self._settings)
         starts = []
         for one in committed(self._consumer, partitions, self._settings):
             topic_id = ids.get((one.topic, one.partition), "")
@@ -191,11 +191,11 @@ class Positions:
                 return offset
         return one.offset
 
-    def _exchange(self, wanted: Iterable[Partition] = ()) -> Kept:
+    def _exchange(self, wanted: Iterable[Partition] = (), timeout_s: float = QUERY_S_MAX) -> Kept:
         """Store the bookmarks and read further ones. Go back if the cluster was recovered meanwhile."""
         runs = {(run.topic, run.partition): run for run in self._runs.values()}
         reached = {key: Bookmark(run.topic_id, max(run.stored_offset, 0)) for key, run in runs.items()}
-        kept = exchange(self._client, self._settings, self._epoch, dict.fromkeys(wanted) | reached)
+        kept = exchange(self._client, self._settings, self._epoch, dict.fromkeys(wanted) | reached, timeout_s)
         if kept.epoch != self._epoch:
             self._cluster = kept.cluster
             for key, run in runs.items():
@@ -209,7 +209,7 @@ class Positions:
         has_warned = False
         while True:
             try:
-                return self._exchange(wanted)
+                return self._exchange(wanted, START_QUERY_S_MAX)
             except ClusterError as error:
                 if not has_warned:
                     has_warned = True
