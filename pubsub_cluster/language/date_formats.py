@@ -43,6 +43,8 @@ def formats_of(text: str) -> list[str]:
     if (found := _DATE.fullmatch(text)) is None:
         return []
     parts, ab, bc = found.group("a", "b", "c"), found["ab"], found["bc"]
+    if found["gap"] == ":" and len(parts[2]) < 4:  # in syslog's ``Oct 11 22:14:15``, that is the hour
+        return []
     if all(map(str.isdecimal, parts)):
         is_version = ab != "/" and max(map(len, parts)) < 4 and min(map(len, parts)) < 2
         if ab != bc or ab == " " or is_version:

@@ -13,6 +13,7 @@ from click.testing import CliRunner, Result
 
 from pubsub_cluster import CallerError
 from pubsub_cluster.cli.main import cli
+from pubsub_cluster.language.date_formats import formats_of
 from pubsub_cluster.readers.dates import check_date_format
 
 RULE = "posted >= '2026-04-15'"
@@ -91,3 +92,7 @@ def test_names_in_another_case_get_one_note(name: str, text: str) -> None:
 def test_a_date_format_without_a_year_is_refused():
     with pytest.raises(CallerError, match="a day but no year"):
         check_date_format("%d.%m.")
+
+
+def test_no_format_is_advised_that_reads_an_hour_as_the_year():
+    assert formats_of("Oct 11 22:14:15") == [] != formats_of("11/Oct/2026:22:14:15")

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from typing import Any
 
+import openpyxl
 import pytest
 from openpyxl import Workbook
 from openpyxl.utils.datetime import CALENDAR_MAC_1904
@@ -291,6 +292,9 @@ def test_merges_are_found_across_pieces(encoding: str, monkeypatch: pytest.Monke
     [
         *((code, [7, 95.5, 100]) for code in ("0%", "0.00%", "#,##0.0 %;[Red]-0.0 %")),
         *((code, [0.07, 0.955, 1]) for code in ('0.00"%"', r"0.00\%", "0.00_%")),
+        ("[<1]0%;0", [7, 95.5, 1]),
+        ("[>=1]0;[Red]0%", [7, 95.5, 1]),
+        ("0.0%;(0.0)", [7, 95.5, 100]),
     ],
 )
 def test_a_percentage_is_read_as_it_is_shown(code: str, shown: list[float]) -> None:
@@ -313,3 +317,12 @@ def test_a_merged_text_identifies_a_total() -> None:
         [None, "Total", 110],
     ]
     assert [event["host"] for event in Read(merged(rows, "A2:A4")).events] == ["a"] * 3
+
+
+def test_a_hidden_sheet_does_not_stand_in_for_an_empty_one() -> None:
+    book, file = openpyxl.Workbook(), io.BytesIO()
+    (old := book.create_sheet("old")).sheet_state = "hidden"
+    for row in ["x", "y"], [1, 2]:
+        old.append(row)
+    book.save(file)
+    assert Read(file.getvalue()).events == []

@@ -76,7 +76,7 @@ def _event_sheet(source: Source, sheets: list[Sheet]) -> tuple[Sheet, list[Sheet
     filled = [each for each in sheets if each.dialect]
     visible = [each for each in filled if each.is_visible]
     tables = [each for each in visible if each.dialect and each.dialect.is_regular and each.dialect.sample]
-    return next(chain(tables, visible, filled, sheets)), filled
+    return next(chain(tables, visible, (each for each in sheets if each.is_visible), sheets)), filled
 
 
 class Sheet:

@@ -9,7 +9,9 @@ from __future__ import annotations
 import datetime
 import math
 import re
+from collections.abc import Iterator
 from functools import lru_cache
+from operator import eq, ge, gt, le, lt, ne
 from typing import NamedTuple
 
 from pubsub_cluster.readers.formats.csv_cells import NumberCell
@@ -28,6 +30,8 @@ _BUILT_IN = {
     **dict.fromkeys((9, 10, 67, 68), "%"),
 }
 _LITERAL = re.compile(r'"[^"]*"|[\\_*].|\[(?!(?:h+|m+|s+)\])[^\[\]]*\]')
+_CONDITION = re.compile(r"\[(<>|[<>]=?|=) ?(-?\d+(?:\.\d+)?)\]")
+_TESTS = {"<": lt, "<=": le, ">": gt, ">=": ge, "=": eq, "<>": ne}
 _ZERO_PADDED = re.compile(r"00[-0 ]*")
 _ISO_DURATION = re.compile(r"PT(?:(\d+)H)?(?:(\d+)M)?(?:([\d.]+)S)?")
 
@@ -40,6 +44,7 @@ class NumberFormat(NamedTuple):
     has_hours: bool
     is_percent: bool
     padding: str  # such as 000-0000, or empty
+    sections: tuple[tuple[str, float, bool], ...]  # if only some are percentages: tests, and `is_percent`
 
 
 @lru_cache(maxsize=1024)
@@ -47,19 +52,35 @@ def number_format(given: str | int) -> NumberFormat:
     """Interpret the code of a custom format, or the number of a built-in one."""
     code = (given if isinstance(given, str) else _BUILT_IN.get(given, ""))[:255]  # Excel's limit
     tokens, plain = _LITERAL.sub("", code.lower()).partition(";")[0], code.replace("\\", "")
+    sections = tuple(_sections(code))
     return NumberFormat(
         is_date=re.search("[dmyhs]", tokens) is not None,
         is_duration="[" in tokens,
         has_hours="h" in tokens,
         is_percent="%" in tokens,
         padding=plain if _ZERO_PADDED.fullmatch(plain) else "",
+        sections=sections if len({one[2] for one in sections}) > 1 else (),
     )
+
+
+def _sections(code: str) -> Iterator[tuple[str, float, bool]]:
+    """Yield the sections that show a number. Without conditions, the second is for negative ones."""
+    bare = _LITERAL.sub(lambda found: found[0] if _CONDITION.fullmatch(found[0]) else "", code)
+    for at, section in enumerate(bare.split(";")[:3]):
+        test = _CONDITION.search(section) or ("", "<" if at else ">=", "inf" if at else "0")
+        if re.search("[0#?]|general", _CONDITION.sub("", section), re.IGNORECASE):
+            yield test[1], float(test[2]), "%" in section
 
 
 def cell_text(kind: str, value: str, shape: NumberFormat, counts_from_1904: bool) -> str:
     """Return a cell's text. Raises `ValueError` for damage, and `OverflowError` for NaN or no date."""
     if kind == "n":
         number = int(value) if value.lstrip("-").isdecimal() else float(value)
+        if shape.sections:
+            fitting = (
+                is_percent for test, bound, is_percent in shape.sections if _TESTS[test](number, bound)
+            )
+            shape = shape._replace(is_percent=next(fitting, shape.is_percent))
         if not math.isfinite(number := number * 100 if shape.is_percent else number):
             raise OverflowError(value)
         return _serial_date(number, shape, counts_from_1904) if shape.is_date else _number(number, shape)
