@@ -110,7 +110,7 @@ class Queue(Request[replies.QueueReply], frozen=True):
 
     def handle(self, call: Call) -> replies.QueueReply | None:
         who = call.who._replace(scope=_scope(self.tenant, call))
-        action = _with_owners(self.action, call.message.buffers, call.parts.registry.limits)
+        action = _with_owners(self.action, call.message.buffers, call.parts.queue_handler.limits)
         return call.parts.queue_handler.answer(
             call.identity, call.message, who, action, self.selection, call.now_s
         )
