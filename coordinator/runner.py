@@ -69,7 +69,7 @@ def check_waiting_size(size_bytes: int) -> None:
 
 @dataclass(slots=True)
 class _Task:
-    steps: Steps[None]
+    steps: Steps[object]
     size_bytes: int
     on_error: OnError | None
     waits_for: Condition | None = None
@@ -130,7 +130,11 @@ class Runner:
             check_waiting_size(self._size_bytes[task_queue[:2]] - (tasks[0].size_bytes if tasks else 0))
 
     def start(
-        self, task_queue: TaskQueue, steps: Steps[None], size_bytes: int = 0, on_error: OnError | None = None
+        self,
+        task_queue: TaskQueue,
+        steps: Steps[object],
+        size_bytes: int = 0,
+        on_error: OnError | None = None,
     ) -> None:
         """Append a task, and take its first step now if its task queue is free and the turn has time left.
 

@@ -57,6 +57,7 @@ _BODY_KINDS = {
     (Answer.HANDLES, True): results.HANDLES_AND_IDS,
 }
 _MEMBERS = b'"event_count":%d,"generation":%d,"version":%d,"match_count":%d,"refused":%b'
+type Spans = Sequence[tuple[int, int]]  # the first and the stop event of some publications in their batch
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -158,52 +159,41 @@ class BatchService:
         """Whether there is any queue or listener."""
         return bool(self._delivery.unmatched or self._delivery.active or self._durable.active)
 
-    def notify(self, batch: OpenBatch, publication: Publication, span: tuple[int, int]) -> Steps[int]:
-        """Notify the owners of a publication; return the record that its reply must wait for, or 0."""
-        merged, record, room_bytes = batch.matches(*span), 0, None
-        if self.clock.is_injected:
-            yield from self._durable.follow_injected(batch.now_us)
-        if self._durable.active:  # first, because a refused batch must notify nobody
-            matched = self._matched(batch, [publication], merged, [span])
-            unrouted_count = self._unrouted_count(matched, [publication])
-            record = yield from self._durable.recorder.keep(matched)
-            self.unrouted_count += unrouted_count
-        if self._delivery.unmatched:
-            self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
-        if not self._delivery.active:
-            return record
-        if record or len(merged.rows) <= LIVE_MATCHES_MAX:  # a small record's commit must find its reply
-            self._notify_live(batch, publication, merged)
-            return record
-        for some in merged.slices(LIVE_MATCHES_MAX):
-            room_bytes = self._notify_live(batch, publication, some, room_bytes)
-            self.flush()
-            yield None
-        return 0
-
     def can_share_record(self, batch: OpenBatch) -> bool:
-        """Return whether `notify_group` is worth trying for a batch's publications."""
+        """Return whether one `record` is worth trying for several of a batch's publications."""
         is_small = batch.match_count <= LIVE_MATCHES_MAX and not batch.group[0].form.is_dense
         return is_small and len(batch.group) > 1 and self._durable.active
 
-    def notify_group(
-        self, batch: OpenBatch, group: Sequence[Publication], spans: Sequence[tuple[int, int]]
-    ) -> Steps[int | Unfit]:
-        """Do `notify` for consecutive publications of one tenant; see `Recorder.keep_group`."""
-        merged = batch.matches(spans[0][0], spans[-1][1])
+    def record(self, batch: OpenBatch, group: Sequence[Publication], spans: Spans) -> Steps[int | Unfit]:
+        """Do `Recorder.keep` for consecutive publications of one tenant."""
         if self.clock.is_injected:
             yield from self._durable.follow_injected(batch.now_us)
-        unrouted_count = self._unrouted_count(matched := self._matched(batch, group, merged, spans), group)
-        record = yield from self._durable.recorder.keep_group(matched)
-        if isinstance(record, Unfit):
-            return record
-        self.unrouted_count += unrouted_count
-        for publication, span in zip(group, spans, strict=True):
-            if self._delivery.unmatched:
-                self._notify_unmatched(publication, batch.matches(*span), list(batch.refused_between(*span)))
-            if self._delivery.active:
-                self._notify_live(batch, publication, batch.matches(*span))
+        if not self._durable.active:
+            return 0
+        unrouted_count = self._unrouted_count(matched := self._matched(batch, group, spans), group)
+        record = yield from self._durable.recorder.keep(matched)
+        self.unrouted_count += 0 if isinstance(record, Unfit) else unrouted_count
         return record
+
+    def notify_listeners(
+        self, batch: OpenBatch, group: Sequence[Publication], spans: Spans, may_pause: bool
+    ) -> Steps[None]:
+        """Push the matches of some publications, and their events without any, to those who listen."""
+        if not (self._delivery.unmatched or self._delivery.active):
+            return
+        for publication, span in zip(group, spans, strict=True):
+            merged, room_bytes = batch.matches(*span), None
+            if self._delivery.unmatched:
+                self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
+            if not self._delivery.active:
+                continue
+            if not may_pause or len(merged.rows) <= LIVE_MATCHES_MAX:
+                self._notify_live(batch, publication, merged)
+                continue
+            for some in merged.slices(LIVE_MATCHES_MAX):
+                room_bytes = self._notify_live(batch, publication, some, room_bytes)
+                self.flush()
+                yield None
 
     def _unrouted_count(self, matched: Matched, group: Sequence[Publication]) -> int:
         """Return how many matches reach nobody. Listeners and the publisher count as somebody."""
@@ -212,7 +202,7 @@ class BatchService:
         return self._durable.recorder.intake.unrouted_count(matched)
 
     def flush(self) -> None:
-        """Send the multicast records that `notify` has collected."""
+        """Send the multicast records that `notify_listeners` has collected."""
         self._delivery.multicast.flush()
 
     def _notify_live(
@@ -247,9 +237,7 @@ class BatchService:
         except Exception:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
 
-    def _matched(
-        self, batch: OpenBatch, group: Sequence[Publication], merged: Merged, spans: Sequence[tuple[int, int]]
-    ) -> Matched:
+    def _matched(self, batch: OpenBatch, group: Sequence[Publication], spans: Spans) -> Matched:
         events, first, size_bytes = joined_rows(group), spans[0][0], sum([one.size_bytes for one in group])
         members = [
             Member(one.key[1], one.key[2], one.fingerprint, start - first)
@@ -263,7 +251,7 @@ class BatchService:
         return Matched(
             *members[0][:3],
             batch.now_us,
-            merged,
+            batch.matches(first, spans[-1][1]),
             batch.catalogue,
             batch.counts.owners,
             partial(stored_events, *events),

@@ -5,8 +5,8 @@ requests wait in `PublishQueue` until a worker has capacity, so coalescing grows
 delay in an idle cluster. `Linger` may keep them there for a few milliseconds more, so that they share a
 commit.
 
-If queues take some of the matches, the reply waits until those notifications are committed. A retry of a
-finished request gets the cached reply. Read `submit`, `place_waiting`, `done` and `_deliver`, in this order.
+A retry of a finished request gets the cached reply. `submit` accepts a request, `_place` hands it to the
+workers, and `done` takes their matches. `_deliver` has the rest of its way, in order.
 """
 
 from __future__ import annotations
@@ -38,12 +38,13 @@ from pubsub_cluster.coordinator.events.publish_queue import Publication, Publish
 from pubsub_cluster.coordinator.events.publisher_order import PublisherOrder
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit
+from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import ENTRY_SIZE_BYTES, Runner, TaskQueue, reported
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
-from pubsub_cluster.coordinator.steps import Condition, Result, Steps, guarded
+from pubsub_cluster.coordinator.steps import Condition, Steps, guarded
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.protocol.messages import PublishRequest
@@ -72,10 +73,6 @@ class _Delivery(NamedTuple):
         """Return its tenant, or None if it notifies nobody."""
         return None if self.publication.is_repeat or self.reply.error is not None else self.publication.tenant
 
-    def succeed(self, record: int) -> None:
-        """Reply, once the record is committed if there is one."""
-        self.end(msgspec.structs.replace(self.reply, waits_for=record) if record else self.reply)
-
 
 @dataclass(kw_only=True, eq=False, repr=False)
 class PublishHandler:
@@ -85,6 +82,7 @@ class PublishHandler:
     frontend: Frontend
     reply_cache: ReplyCache
     batches: BatchService
+    durable: DurableService
     runner: Runner
     scheduler: Scheduler
     registry: Registry
@@ -92,8 +90,6 @@ class PublishHandler:
     quotas: PublishQuotas
     ledger: Ledger
     carry_out: CarryOut
-    has_queues: Callable[[str], bool]  # of a tenant
-    needs_order: Callable[[str], bool]  # whether a tenant's queues depend on the order of events
     release_chunk: Callable[[OpenBatch, float], None]  # of a matched batch; the tuner may sample it first
     report_latency: Callable[[float, float], None]  # of a matched batch, with the current time
 
@@ -176,11 +172,12 @@ class PublishHandler:
             if publication.valid_until is not None:
                 self.retained.admit()
             is_delivered = not (publication.is_repeat or publication.is_dry_run)
-            if is_delivered and request.header.ordered and self.needs_order(tenant):
+            queues = self.durable.outbox.queues
+            if is_delivered and request.header.ordered and queues.filtering_count(tenant):
                 self._order.add(publication, request.header.after)
             if publication.small:
                 self.publish_queue.add(publication)
-                if request.header.on_beat is not None and self.has_queues(tenant):
+                if request.header.on_beat is not None and queues.of_tenant(tenant):
                     self.linger.sent(publication, request.header.on_beat)
                 else:
                     self.linger.arrived(publication)
@@ -324,13 +321,11 @@ class PublishHandler:
                 self.runner.check_room(task_queue)
                 if self._order.enter_task_queue(group := [one.publication for one in deliveries]):
                     size_bytes = sum([one.size_bytes + result_bytes + ENTRY_SIZE_BYTES for one in group])
-                    self.runner.start(
-                        task_queue, self._deliver_group(batch, task_queue, deliveries), size_bytes
-                    )
+                    self.runner.start(task_queue, self._take_turn(batch, task_queue, deliveries), size_bytes)
                     return
         for one in deliveries:
             size_bytes = one.publication.size_bytes + result_bytes
-            start = partial(self.runner.start, task_queue, self._deliver(batch, one), size_bytes, one.end)
+            start = partial(self.runner.start, task_queue, self._in_order(batch, [one]), size_bytes, one.end)
             try:
                 self.runner.check_room(task_queue)
                 if self._order and not self._order.enter_task_queue([one.publication]):
@@ -341,42 +336,49 @@ class PublishHandler:
                 continue
             start()
 
-    def _deliver(self, batch: OpenBatch, delivery: _Delivery) -> Steps[None]:
-        """Count, store, notify and reply. A small publication takes one step, and `kept` sends its reply."""
-        steps = self.batches.notify(batch, delivery.publication, delivery.span)
-        record = yield from self._in_order(batch, [delivery.publication], steps)
-        delivery.succeed(record)
-
-    def _deliver_group(
-        self, batch: OpenBatch, task_queue: TaskQueue, deliveries: list[_Delivery]
-    ) -> Steps[None]:
+    def _take_turn(self, batch: OpenBatch, task_queue: TaskQueue, deliveries: list[_Delivery]) -> Steps[None]:
         """Deliver publications together or else one by one, so that none is refused for another."""
-        group = [one.publication for one in deliveries]
-        record: int | Unfit = Unfit.GROUP
         try:
-            steps = self.batches.notify_group(batch, group, [one.span for one in deliveries])
-            record = yield from self._in_order(batch, group, steps)
+            if (yield from self._in_order(batch, deliveries)):
+                return
         except Exception as error:
             reported(error, task_queue)
         for one in deliveries:
-            if not isinstance(record, Unfit):
-                one.succeed(record)
-                continue
             try:
-                yield from self._deliver(batch, one)
+                yield from self._in_order(batch, [one])
             except Exception as error:
                 one.end(reported(error, task_queue))
             yield None
 
-    def _in_order(self, batch: OpenBatch, group: list[Publication], steps: Steps[Result]) -> Steps[Result]:
-        if batch.match_count > STEP_MATCHES and not batch.is_counted:
-            yield from self.ledger.count_in_steps(batch)
-        if ordered := [one for one in group if one in self._order]:
+    def _in_order(self, batch: OpenBatch, deliveries: list[_Delivery]) -> Steps[bool]:
+        """Return `_deliver`, which is abandoned if a batch that these come after is refused."""
+        steps = self._deliver(batch, deliveries)
+        if ordered := [one.publication for one in deliveries if one.publication in self._order]:
             for publication in ordered:
                 self._order.begin(publication, batch.version)
             # The commit of the one before may still fail.
             steps = guarded(steps, lambda: next(filter(None, map(self._order.refusal, ordered)), None))
         return (yield from steps)
+
+    def _deliver(self, batch: OpenBatch, deliveries: list[_Delivery]) -> Steps[bool]:
+        """Take one tenant's publications from their matches to their replies. Small ones take one step.
+
+        Return False if they cannot share a record; nothing has changed then.
+        """
+        group, spans = [one.publication for one in deliveries], [one.span for one in deliveries]
+        if batch.match_count > STEP_MATCHES and not batch.is_counted:
+            yield from self.ledger.count_in_steps(batch)
+        # The queues decide and record before listeners hear, because a refused batch must notify nobody.
+        record = yield from self.batches.record(batch, group, spans)
+        if isinstance(record, Unfit):
+            return False
+        yield from self.batches.notify_listeners(batch, group, spans, may_pause=not record)
+        # Only the replies wait for the commit, so that the tenant's next publications can share it.
+        if record:
+            self.durable.recorder.when_kept(record, partial(self._reply_after_commit, record))
+        for one in deliveries:
+            one.end(msgspec.structs.replace(one.reply, waits_for=record) if record else one.reply)
+        return True
 
     def _end(
         self, batch_no: int, batch: OpenBatch, answered: Answered, at: int, outcome: Reply | PubSubError
@@ -412,12 +414,10 @@ class PublishHandler:
         self.batches.release(batch)
         return batch.group
 
-    def kept(self, record: int, error: StoreError | None) -> None:
-        """Send the replies that were waiting for an outbox commit."""
+    def _reply_after_commit(self, record: int, error: StoreError | None) -> None:
         failure = None if error is None else Reply({}, error=error)
-        waiting = self._awaiting_commit.pop(record, [])  # a batch that failed later has its reply already
-        if waiting:
-            self.linger.committed(record, [one for one, _ in waiting], self._may_be_held(), time.monotonic())
+        waiting = self._awaiting_commit.pop(record)
+        self.linger.committed(record, [one for one, _ in waiting], self._may_be_held(), time.monotonic())
         self._answer(
             [(one, failure or msgspec.structs.replace(reply, waits_for=0)) for one, reply in waiting]
         )

@@ -97,8 +97,8 @@ PLANTS = {
     "failed-record-confirmed": Plant(
         f"{QUEUES}.recording.recorder",
         "Recorder.on_record",
-        "self.on_kept(number, error)",
-        "self.on_kept(number, None)",
+        "done(error)",
+        "done(None)",
     ),
     "uncommitted-chunks-read": Plant(
         f"{QUEUES}.store.chunk_cache", "chunks_since", "not share.record.is_committed", "False"

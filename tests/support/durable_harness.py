@@ -43,7 +43,6 @@ class Harness:
             lambda *_: [],
             self.delivery.pushed,
             self._send,
-            lambda record, error: self.kept.append((record, error)),
         )
         self.receivers = ReceiverHandler(
             self.service,
@@ -90,7 +89,13 @@ class Harness:
 
     def publish(self, batch_id: str, *prices: int, owners: tuple[str, ...] = ("ann",)) -> int:
         events = [b'{"price":%d}' % price for price in prices]
-        return keep(self.service, batch_id, events, owners, hash(prices) % 2**64)
+        return self.follow(keep(self.service, batch_id, events, owners, hash(prices) % 2**64))
+
+    def follow(self, record: int) -> int:
+        """Have the end of a record's commit appear in `kept`."""
+        if record:
+            self.service.recorder.when_kept(record, lambda error: self.kept.append((record, error)))
+        return record
 
     def received(self, identity: bytes) -> list[tuple[int, int]]:
         """Return (sequence, price) of everything that a connection was sent."""

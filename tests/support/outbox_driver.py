@@ -101,7 +101,6 @@ class OutboxDriver:
         self._pushes: list[dict[str, Any]] = []
         self._replies: list[dict[str, Any]] = []
         self._leases: list[Message] = []
-        self._kept: dict[int, StoreError | None] = {}
         self._now_s = time.monotonic()
         try:
             self.service = DurableService(
@@ -111,7 +110,6 @@ class OutboxDriver:
                 lambda *_: None,
                 lambda *_: None,
                 self._send,
-                self._kept.__setitem__,
                 **options,
             )
             self.receivers = ReceiverHandler(
@@ -212,8 +210,12 @@ class OutboxDriver:
     ) -> StoreError | None:
         """Queue events for owners; return the error of the commit."""
         record = keep(self.service, batch_id, list(map(orjson.dumps, events)), owners, fingerprint)
-        self.until(lambda: not record or record in self._kept)
-        return self._kept.pop(record, None)
+        if not record:
+            return None
+        errors: list[StoreError | None] = []
+        self.service.recorder.when_kept(record, errors.append)
+        self.until(lambda: errors)
+        return errors[0]
 
     def receive(self, owner: str) -> list[tuple[int, str, Any]]:
         """Return sequence, batch id and event of all that waits for an owner; acknowledge nothing."""

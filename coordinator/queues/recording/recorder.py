@@ -105,7 +105,6 @@ class Recorder:
     turn_s: Callable[[], float]
     on_small_record: Callable[[float], None]  # a checkpoint may share its commit
     on_backlog: Callable[[Queue], None]
-    on_kept: Callable[[int, StoreError | None], None]
 
     def __post_init__(self) -> None:
         self._large_batches: dict[str, Budget] = {}  # by tenant
@@ -113,7 +112,7 @@ class Recorder:
         self._when_shown: dict[
             int, Callable[[StoreError | None], None]
         ] = {}  # by the record of a large batch
-        self._when_kept: dict[int, Callable[[StoreError | None], None]] = {}  # by that of some timers
+        self._when_kept: dict[int, Callable[[StoreError | None], None]] = {}  # by any other record
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
         self._failure: StoreError | None = None  # while later records have yet to fail with it
@@ -125,11 +124,14 @@ class Recorder:
         """Whether any record waits for its commit."""
         return bool(self._outstanding)
 
-    def keep(self, matched: Matched) -> Steps[int]:
-        """Store a publication's notifications; return the record its reply must wait for, or 0.
+    def keep(self, matched: Matched) -> Steps[int | Unfit]:
+        """Decide and store a publication's notifications; return the record its reply must wait for, or 0.
 
         It must run in its tenant's task queue. A small record leaves the task queue before its commit, so
         that the next can share that. A large batch is committed when this returns.
+
+        Several `Matched.members` share one decision and one record. If they get `Unfit` or an error, nothing
+        has changed, and each must be kept by itself.
 
         Raises
         ------
@@ -142,19 +144,15 @@ class Recorder:
         """
         if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
             return 0
+        if matched.members:
+            return (yield from self._keep_group(matched))
         small = yield from self._build_small(matched)
         if isinstance(small, Unfit):
             yield from self.keep_large_batch(matched)
             return 0
         return self._store_small(matched, *small)
 
-    def keep_group(self, matched: Matched) -> Steps[int | Unfit]:
-        """Do `keep` for several publications, which share one decision and one record.
-
-        If this returns `Unfit` or raises, nothing has changed, and each must be kept by itself.
-        """
-        if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
-            return 0
+    def _keep_group(self, matched: Matched) -> Steps[int | Unfit]:
         if self.store.health.write_error:  # a publication that needs no write must still succeed
             return Unfit.GROUP
         if any([self.outbox.queues_with(*one[:3]) for one in matched.members]):  # one of them is resent
@@ -168,7 +166,11 @@ class Recorder:
 
     def keep_planned(self, matched: Matched, routed: Routed, plan: DeduplicationPlan) -> Steps[None]:
         """Store what timers report, and wait for the commit; raises as `keep` does."""
-        yield from awaited(partial(self._when_kept.__setitem__, self._store_small(matched, routed, plan)))
+        yield from awaited(partial(self.when_kept, self._store_small(matched, routed, plan)))
+
+    def when_kept(self, record: int, done: Callable[[StoreError | None], None]) -> None:
+        """Call `done` once a record that was staged in this step is committed, or has failed."""
+        self._when_kept[record] = done
 
     def earlier_have_ended(self) -> Condition:
         """Return the condition that the records staged so far are committed, or have failed."""
@@ -446,8 +448,6 @@ class Recorder:
                 self.store.resume()
         if (done := self._when_shown.pop(number, None) or self._when_kept.pop(number, None)) is not None:
             done(error)
-        else:
-            self.on_kept(number, error)
 
 
 def _new_nonce() -> int:

@@ -6,14 +6,11 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from pubsub_cluster.base.errors import BusyError, LimitError, ProtocolError, StoreError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.recording import recorder
 from pubsub_cluster.coordinator.queues.routing import intake
@@ -21,7 +18,6 @@ from pubsub_cluster.coordinator.queues.store import chunk_cache, outbox_store
 from pubsub_cluster.coordinator.queues.store.outbox_format import OutboxState
 from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE, OutboxStore
 from pubsub_cluster.coordinator.storage.sqlite_checks import write_state
-from tests.support.collaborators import with_only
 from tests.support.durable_harness import Harness
 from tests.support.outbox_driver import keep
 
@@ -239,7 +235,7 @@ def test_full_disk_refuses_publishers_and_keeps_stored_notifications(tmp_path: P
     while not any(error for _, error in harness.kept):
         sent += 1
         event = b'{"price":%d,"x":"%s"}' % (sent, BIG)
-        keep(harness.service, f"b{sent}", [event])
+        harness.follow(keep(harness.service, f"b{sent}", [event]))
         harness.until(lambda: len(harness.kept) == sent)  # noqa: B023
     good = sum(error is None for _, error in harness.kept)
     (refused,) = [error for _, error in harness.kept if error is not None]
@@ -325,15 +321,6 @@ def test_a_foreign_file_is_refused(tmp_path: Path) -> None:
     (tmp_path / OUTBOX_FILE).write_bytes(b"no database at all" * 100)
     with pytest.raises(StoreError, match="could not be opened"):
         OutboxStore(tmp_path, "full")
-
-
-def test_stored_record_of_a_batch_refused_later_blocks_nothing() -> None:
-    """Live listeners are notified after the record is written; a failure there answers the batch."""
-    resources = SimpleNamespace(config=SimpleNamespace(limits=DEFAULT_LIMITS))
-    handler = with_only(PublishHandler, resources=resources, batches=SimpleNamespace(clock=None))
-    handler.kept(7, None)
-    handler.kept(8, StoreError("no room"))
-    assert not handler._awaiting_commit
 
 
 def test_status_lists_a_receiver_only_once_it_takes_notifications(harness: Harness) -> None:
