@@ -34,6 +34,7 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.events.batches import BatchService
 from pubsub_cluster.coordinator.events.clear_when import ClearWhenService
 from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.events.second_match import SecondMatch
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.handlers.accounts import AccountHandler
 from pubsub_cluster.coordinator.handlers.describe import row_expression
@@ -345,6 +346,14 @@ class Components:
             reply_cache=self.reply_cache,
             batches=self.batches,
             durable=self.durable,
+            second_match=SecondMatch(
+                resources=resources,
+                registry=self.registry,
+                scheduler=self.scheduler,
+                batches=self.batches,
+                alert_state=self.durable.alert_state,
+                carry_out=self.carry_out,
+            ),
             runner=self.runner,
             scheduler=self.scheduler,
             registry=self.registry,

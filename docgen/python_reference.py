@@ -39,6 +39,7 @@ from pubsub_cluster.base.user_warnings import (
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "python.md"
 INTERNAL_CALLS = (
     "report_unopened",
+    "explain_previous",
     "explain_queues",
     "subscription_page",
     "description_page",

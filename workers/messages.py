@@ -109,6 +109,13 @@ class OneEvent(_Message, tag="event", frozen=True):
     tenant_key: int = 0
 
 
+class Events(_Message, tag="events", frozen=True):
+    """A batch that has grown in the coordinator, and so may not fit a chunk of the slab."""
+
+    header: dict[str, Any]
+    buffers: list[bytes]
+
+
 class ShardResults(_Message, tag="results", frozen=True):
     """The result of each shard, to be merged. Large ones follow the task as frames (`frames_of`)."""
 
@@ -136,7 +143,7 @@ STATUS_FIELD = "status"
 """Of the error for a task whose fork has died: its exit status."""
 CONDITION_FIELD = "condition_idx"
 """Of an error about one of `ClearTests.conditions`."""
-Source: TypeAlias = int | OneEvent | ShardResults | ClearTests
+Source: TypeAlias = int | OneEvent | Events | ShardResults | ClearTests
 """The input of a task; a number is a slab chunk."""
 
 
@@ -160,7 +167,7 @@ class Task(_Message, tag="task", frozen=True):
     @property
     def matches_events(self) -> bool:
         """Whether it counts in the worker's figures."""
-        return type(self.source) in (int, OneEvent)
+        return type(self.source) in (int, OneEvent, Events)
 
 
 class CatchUp(_Message, tag="catch_up", frozen=True):

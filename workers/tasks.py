@@ -252,6 +252,8 @@ def payload_of(task: wire.Task, slab: SlabReader) -> tuple[Mapping[str, Any], Se
     source = task.source
     if isinstance(source, int):
         return slab.read(source)
+    if isinstance(source, wire.Events):
+        return source.header, source.buffers
     if not isinstance(source, wire.OneEvent):  # it matches no event
         return {"format": "json", "event_count": 0}, [bytes(8), b""]
     offsets = struct.pack("<2q", 0, len(source.document))

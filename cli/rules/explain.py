@@ -102,6 +102,8 @@ def explain(
       pubsub-cluster explain --rules rules.zip 'Mimikatz Use' --event logs.zip --line 5241
       pubsub-cluster explain --rules rules.zip --nearest 10 --event logs.zip --line 5241
     """
+    from pubsub_cluster.protocol.batch.previous import with_previous
+
     if rule is None and nearest_count is None:
         raise click.UsageError("give a RULE, or --nearest N, or both")
     if rule_paths and (_names_cluster() or is_sigma):
@@ -136,6 +138,8 @@ def explain(
         is_sns = dialect == "sns" or (source is not None and source.is_sns)
         options = with_envelope_for(options, is_sns, source is not None and source.has_filter_criteria)
         event, number = read_event(form, event_file, line, options, entry)
+        if source is not None:
+            event = with_previous(event, source.previous(form.seen(event)))
         values = form.values(event)
         result: dict[str, Any] = {"line": number}
         if rule is not None:

@@ -82,6 +82,10 @@ class Source(Protocol):
         """Return what the queues would do with an event, if there are any."""
         ...
 
+    def previous(self, event: dict[str, Any]) -> dict[str, Any]:
+        """Return the watched values that an event would gain."""
+        ...
+
     def all(self) -> Iterator[tuple[Any, Expression]]:
         """Yield every key with its expression."""
         ...
@@ -143,6 +147,10 @@ class RuleSource:
     def queues(self, id: str, event: dict[str, Any], holds: bool) -> QueueOutcomes | None:
         """Return None: files have no queues."""
         return None
+
+    def previous(self, event: dict[str, Any]) -> dict[str, Any]:
+        """Return nothing: only a cluster remembers values."""
+        return {}
 
     def all(self) -> Iterator[tuple[Any, Expression]]:
         """Yield position and expression of every rule."""
@@ -207,6 +215,10 @@ class ClusterSource:
         except (EventError, LimitError) as error:  # its conditions can still be shown
             note(f"Warning: the cluster would refuse this event: {error.condition}")
             return None
+
+    def previous(self, event: dict[str, Any]) -> dict[str, Any]:
+        """Return the watched values that an event would gain."""
+        return self._client.explain_previous(event)
 
     def all(self) -> Iterator[tuple[Any, Expression]]:
         """Yield id and expression of every subscription, with a progress line."""

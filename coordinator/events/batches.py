@@ -164,13 +164,24 @@ class BatchService:
         is_small = batch.match_count <= LIVE_MATCHES_MAX and not batch.group[0].form.is_dense
         return is_small and len(batch.group) > 1 and self._durable.active
 
-    def record(self, batch: OpenBatch, group: Sequence[Publication], spans: Spans) -> Steps[int | Unfit]:
-        """Do `Recorder.keep` for consecutive publications of one tenant."""
+    def record(
+        self, batch: OpenBatch, group: Sequence[Publication], spans: Spans, first: Matched | None
+    ) -> Steps[int | Unfit]:
+        """Do `Recorder.keep` for consecutive publications of one tenant.
+
+        If they are watched, `first` is what their `SecondMatch` has read.
+        """
         if self.clock.is_injected:
             yield from self._durable.follow_injected(batch.now_us)
-        if not self._durable.active:
+        # A resent event may gain another `previous`, so a queue would not recognise its notifications.
+        if not self._durable.active or (first is not None and first.watched.is_resent):
             return 0
-        unrouted_count = self._unrouted_count(matched := self._matched(batch, group, spans), group)
+        matched = self.for_queues(batch, group, spans)
+        if first is not None:
+            matched = matched._replace(
+                keys_of=first.keys_of, positions_of=first.positions_of, watched=first.watched
+            )
+        unrouted_count = self._unrouted_count(matched, group)
         record = yield from self._durable.recorder.keep(matched)
         self.unrouted_count += 0 if isinstance(record, Unfit) else unrouted_count
         return record
@@ -237,7 +248,8 @@ class BatchService:
         except Exception:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
 
-    def _matched(self, batch: OpenBatch, group: Sequence[Publication], spans: Spans) -> Matched:
+    def for_queues(self, batch: OpenBatch, group: Sequence[Publication], spans: Spans) -> Matched:
+        """Return consecutive publications of one tenant as the queues take them."""
         events, first, size_bytes = joined_rows(group), spans[0][0], sum([one.size_bytes for one in group])
         members = [
             Member(one.key[1], one.key[2], one.fingerprint, start - first)
@@ -262,6 +274,7 @@ class BatchService:
             members if len(members) > 1 else (),
             keys.positions,
             self._schema_now(),
+            keys.values,
         )
 
 

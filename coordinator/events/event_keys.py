@@ -57,6 +57,11 @@ class BatchKeys(msgspec.Struct):
         parts = yield from self._read((name,), POSITION_WEIGHT, read)
         return Positions._make(map(np.concatenate, zip(*parts, strict=True)))
 
+    def values(self, name: str) -> Steps[list[Any]]:
+        """Return each event's value of an attribute, as receivers see it, or None."""
+        parts = yield from self._read((name,), 1, functools.partial(values_of, name=name))
+        return [value for part in parts for value in part]
+
     def _read(self, names: Sequence[str], weight: int, read: _Reader[Result]) -> Steps[list[Result]]:
         header, count = self.header, self.header["event_count"]
         if header["format"] != "columns":

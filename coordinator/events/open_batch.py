@@ -12,6 +12,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.coordinator.events.publish_queue import Publication
 from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
@@ -40,6 +41,10 @@ class OpenBatch(msgspec.Struct):
         Its matches have been added to the counters of their subscriptions.
     undelivered_count : int
         Its publications whose deliveries have not ended.
+    is_second : bool
+        A `SecondMatch` waits for its `result` or `error`.
+    second_version : int
+        Of its publications' latest second match.
     """
 
     group: list[Publication]
@@ -55,6 +60,9 @@ class OpenBatch(msgspec.Struct):
     match_count: int = 0
     is_counted: bool = False
     undelivered_count: int = 0
+    is_second: bool = False
+    error: PubSubError | None = None
+    second_version: int = 0
 
     def spans(self) -> Iterator[tuple[int, int]]:
         """Yield the first and the stop event of each publication."""

@@ -80,6 +80,8 @@ class Publication(msgspec.Struct, gc=False):
         Its reply names the tenant's beat, if there is one (`coordinator.events.linger`).
     held_until_s : float
         It may wait until then for the other batches of its beat.
+    is_watched : bool
+        Its tenant has a queue with `watch`. Its first batch then only serves to validate its events.
     """
 
     key: tuple[str, ...]
@@ -99,6 +101,7 @@ class Publication(msgspec.Struct, gc=False):
     owner: str | None = None
     wants_beat: bool = False
     held_until_s: float = -math.inf
+    is_watched: bool = False
 
     @property
     def buffers(self) -> Sequence[Buffer]:
@@ -119,6 +122,11 @@ class Publication(msgspec.Struct, gc=False):
 
     def goes_with(self, other: Publication) -> bool:
         """Return whether the two publications can be coalesced, ignoring size."""
+        if (self.is_watched or other.is_watched) and (self.tenant, self.is_watched) != (
+            other.tenant,
+            other.is_watched,
+        ):
+            return False
         mine, others = self.form, other.form
         alike = mine is others or (mine.format == others.format and not (mine.is_dense or others.is_dense))
         return (

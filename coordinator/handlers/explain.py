@@ -20,13 +20,16 @@ from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.queues.consuming.gathering import Gathering
 from pubsub_cluster.coordinator.queues.consuming.searches import Search, digest_due_s
 from pubsub_cluster.coordinator.queues.deduplication.rehearsal import Subject, Verdict, rehearse
+from pubsub_cluster.coordinator.queues.deduplication.watched import read_watched
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.subscriptions.rule_facts import RuleFacts
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Buffer, Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.batch.previous import documents_with_previous
 from pubsub_cluster.protocol.queues import RECEIVE_MAX, Waiting
 from pubsub_cluster.protocol.replies import Explained, QueueOutcome, WaitsFor
 
@@ -75,6 +78,16 @@ def time_of(durable: DurableService, at_us: int | None) -> Now:
     if at_us is None or at_us <= now.at_us:
         return now
     return Now(at_us, now.latest_us, now.running_us + (0 if now.at_us == INT64_MIN else at_us - now.at_us))
+
+
+def trial(durable: DurableService, facts: RuleFacts, tenant: str, event: Payload, now: Now) -> Steps[Matched]:
+    """Return a valid event as the queues would get it, with its `previous`; raises `StoreError`."""
+    matched = facts.trial(tenant, event, now.at_us)
+    watched = yield from read_watched(durable.alert_state, matched)
+    if any(watched.previous):
+        documents = documents_with_previous(event.header, event.buffers, 0, watched.previous)
+        matched = facts.trial(tenant, payload_from_documents(event.header["format"], documents), now.at_us)
+    return matched._replace(watched=watched)
 
 
 def explain(

@@ -37,6 +37,7 @@ from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
 from pubsub_cluster.coordinator.events.publisher_order import PublisherOrder
 from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.events.second_match import SecondMatch
 from pubsub_cluster.coordinator.queues.deduplication.planning import Unfit
 from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.resources import Resources
@@ -56,7 +57,7 @@ COUNTED_MATCHES_MAX = 1 << 20  # even counting more takes steps
 SHARED_S = 5.0  # how long the cluster counts as shared after the publisher has changed
 IN_USE_S = 0.01  # how long the cluster counts as busy after a publication
 QUIET_S = 600.0  # after so long without a publication, nothing is prepared for the next
-_End = Callable[[Reply | PubSubError], None]
+_End = Callable[[Publication, Reply | PubSubError], None]
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -67,11 +68,17 @@ class _Delivery(NamedTuple):
     publication: Publication
     reply: Reply
     span: tuple[int, int]
-    end: _End
+    on_end: _End
 
     def tenant(self) -> str | None:
-        """Return its tenant, or None if it notifies nobody."""
-        return None if self.publication.is_repeat or self.reply.error is not None else self.publication.tenant
+        """Return its tenant, or None if its reply is all that is left to do."""
+        publication = self.publication
+        is_over = self.reply.error is not None or (publication.is_repeat and not publication.is_watched)
+        return None if is_over else publication.tenant
+
+    def end(self, outcome: Reply | PubSubError) -> None:
+        """Answer the publication."""
+        self.on_end(self.publication, outcome)
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -83,6 +90,7 @@ class PublishHandler:
     reply_cache: ReplyCache
     batches: BatchService
     durable: DurableService
+    second_match: SecondMatch
     runner: Runner
     scheduler: Scheduler
     registry: Registry
@@ -173,8 +181,10 @@ class PublishHandler:
                 self.retained.admit()
             is_delivered = not (publication.is_repeat or publication.is_dry_run)
             queues = self.durable.outbox.queues
-            if is_delivered and request.header.ordered and queues.filtering_count(tenant):
-                self._order.add(publication, request.header.after)
+            if queues.filtering_count(tenant):
+                publication.is_watched = tenant in self.durable.alert_state.watching.sharers
+                if is_delivered and request.header.ordered:
+                    self._order.add(publication, request.header.after)
             if publication.small:
                 self.publish_queue.add(publication)
                 if request.header.on_beat is not None and queues.of_tenant(tenant):
@@ -280,19 +290,21 @@ class PublishHandler:
     def done(self, batch_no: int, result: bytes) -> None:
         """Finish a matched batch: notify, reply, then release or sample its chunk."""
         batch = self.batches.open.pop(batch_no)
-        batch.result = result
+        batch.result, first = result, batch.group[0]
+        if batch.is_second:
+            return
         try:
             answered = replies_of(batch)
         except Exception as error:
             log.exception("batch %s could not be answered", batch.group[0].key)
             failure = defect("the batch could not be answered", error)
             answered = [(publication, failure) for publication in batch.group]
-        if batch.group[0].is_dry_run:
+        if first.is_dry_run and not first.is_watched:
             self._answer(answered)
             self.retained.closed(batch_no)
             self.batches.release(batch)
             return
-        if self.batches.has_audience or batch.match_count > COUNTED_MATCHES_MAX:
+        if self.batches.has_audience or first.is_watched or batch.match_count > COUNTED_MATCHES_MAX:
             batch.undelivered_count = len(answered)
             deliveries = [
                 _Delivery(*answered[at], span, partial(self._end, batch_no, batch, answered, at))
@@ -307,7 +319,12 @@ class PublishHandler:
         now_s = time.monotonic()
         if not batch.undelivered_count or batch.group[-1] in self._order:  # a large batch's delay is its own
             self.report_latency(now_s - batch.group[0].received_s, now_s)
-        self.release_chunk(batch, now_s)  # deliveries read the publications, and other tenants need it
+        # Deliveries read the publications, and other tenants need the chunk.
+        if first.is_watched:  # the tuner must see the events with their `previous`
+            self.batches.release(batch)
+            batch.chunk_idx = None
+        else:
+            self.release_chunk(batch, now_s)
 
     def _start_deliveries(self, batch: OpenBatch, tenant: str | None, deliveries: list[_Delivery]) -> None:
         """Put publications in their tenant's task queue, each after its publisher's earlier ones."""
@@ -365,11 +382,25 @@ class PublishHandler:
 
         Return False if they cannot share a record; nothing has changed then.
         """
-        group, spans = [one.publication for one in deliveries], [one.span for one in deliveries]
+        group, spans, first = [one.publication for one in deliveries], [one.span for one in deliveries], None
+        if group[0].is_watched:
+            if (again := (yield from self.second_match.run(batch, group, spans))) is None:
+                return False
+            batch, first = again
+            group, spans, answered = batch.group, list(batch.spans()), replies_of(batch)
+            for _, reply in answered:
+                if reply.error is not None:
+                    raise reply.error
+            deliveries = [
+                _Delivery(*answered[at], spans[at], one.on_end) for at, one in enumerate(deliveries)
+            ]
+            if group[0].is_dry_run or group[0].is_repeat:
+                deliveries[0].end(deliveries[0].reply)
+                return True
         if batch.match_count > STEP_MATCHES and not batch.is_counted:
             yield from self.ledger.count_in_steps(batch)
         # The queues decide and record before listeners hear, because a refused batch must notify nobody.
-        record = yield from self.batches.record(batch, group, spans)
+        record = yield from self.batches.record(batch, group, spans, first)
         if isinstance(record, Unfit):
             return False
         yield from self.batches.notify_listeners(batch, group, spans, may_pause=not record)
@@ -378,12 +409,24 @@ class PublishHandler:
             self.durable.recorder.when_kept(record, partial(self._reply_after_commit, record))
         for one in deliveries:
             one.end(msgspec.structs.replace(one.reply, waits_for=record) if record else one.reply)
+        if first is not None:
+            self._count_second(batch, answered)
         return True
 
+    def _count_second(self, batch: OpenBatch, answered: Answered) -> None:
+        self.ledger.add(batch, answered, now_s := time.monotonic())
+        with contextlib.suppress(PubSubError):  # it has no chunk, and may not fit one as the tuner's sample
+            self.release_chunk(batch, now_s)
+
     def _end(
-        self, batch_no: int, batch: OpenBatch, answered: Answered, at: int, outcome: Reply | PubSubError
+        self,
+        batch_no: int,
+        batch: OpenBatch,
+        answered: Answered,
+        at: int,
+        publication: Publication,
+        outcome: Reply | PubSubError,
     ) -> None:
-        publication = batch.group[at]
         answered[at] = publication, outcome if isinstance(outcome, Reply) else _refusal(publication, outcome)
         self._answer([answered[at]])
         batch.undelivered_count -= 1
@@ -394,15 +437,19 @@ class PublishHandler:
         self.send_replies()  # first: the ledger may take a while
         if self.retained.active:
             good = [publication for publication, reply in answered if reply.error is None]
-            self.retained.done(batch_no, (batch.version, batch.now_us), good)
-        self.ledger.add(batch, answered, time.monotonic())
+            self.retained.done(batch_no, (batch.second_version or batch.version, batch.now_us), good)
+        if not batch.group[0].is_watched:
+            self.ledger.add(batch, answered, time.monotonic())
 
     def refused(self, batch_no: int, error: PubSubError) -> None:
         """Send the publisher an error, and save the batch if it is poison."""
-        (publication,) = self._close(batch_no)  # a group is divided, never refused
-        if isinstance(error, PoisonBatchError):
+        batch = self.batches.open[batch_no]
+        publication, *others = self._close(batch_no)  # only a second match refuses a group
+        if isinstance(error, PoisonBatchError) and not others:
             save_poison_batch(self.resources, batch_no, publication)
-        self._answer([(publication, _refusal(publication, error))])
+        batch.error = error
+        if not batch.is_second:
+            self._answer([(publication, _refusal(publication, error))])
 
     def divided(self, batch_no: int) -> None:
         """Retry the members of a failed group individually."""

@@ -412,7 +412,30 @@ class QueueHandler:
             qualified(scope.tenant, check_name(name, what="owner", limits=self.limits, error=CallerError))
         if settings.webhook is not None:
             self.check_webhook(settings.webhook)
+        if settings.watch and (before is None or _watching(before.settings) != _watching(settings)):
+            self._check_watch(settings, scope, before)
         return settings
+
+    def _check_watch(self, settings: QueueSettings, scope: Scope, before: Definition | None) -> None:
+        """Watched values enter all of a tenant's events, which can have only one `previous` for each."""
+        if scope.owner is not None:
+            raise ForbiddenError(
+                "an account that is bound to an owner cannot choose `watch`",
+                remedy="Omit it, or use an account without --owner.",
+            )
+        for queue in self.durable.outbox.queues.of_tenant(scope.tenant):
+            if queue.definition is None or queue.definition is before:
+                continue
+            watched, *source = _watching(other := queue.definition.settings)
+            if (shared := set(watched) & set(settings.watched)) and source != [
+                settings.key,
+                settings.order_by,
+            ]:
+                raise CallerError(
+                    f"the queue `{queue.name}` watches `{min(shared)}` under another `key` or `order_by`",
+                    limit={"key": other.key, "order_by": other.order_by},
+                    remedy="Use the same `key` and `order_by`, or first remove `watch` from that queue.",
+                )
 
     def _changed_settings(
         self, before: Definition, asked: QueueAction, scope: Scope, account: str
@@ -547,6 +570,10 @@ def _definition(number: int, tenant: str, token: str, settings: QueueSettings) -
     secret = None if settings.webhook is None else new_webhook_secret()
     sole_owner = settings.owners[0] if settings.owners and len(settings.owners) == 1 else None
     return Definition(number, tenant, token, settings, secret, sole_owner=sole_owner)
+
+
+def _watching(settings: QueueSettings) -> tuple[tuple[str, ...], object, object]:
+    return settings.watched, settings.key, settings.order_by
 
 
 def _tag(queue: Queue | None) -> str:

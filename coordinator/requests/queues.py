@@ -23,7 +23,9 @@ from pubsub_cluster.coordinator.requests.fields import (
     or_null,
 )
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.protocol import queues, replies
+from pubsub_cluster.protocol.batch.decode import as_json
 from pubsub_cluster.protocol.messages import Buffer, Op
 from pubsub_cluster.protocol.queues import (
     ACTIONS,
@@ -144,8 +146,20 @@ class Explain(Request[replies.Explained], frozen=True):
         if self.at is not None and not parts.batches.clock.is_injected:  # nothing can be published then
             return explain.NO_QUEUES
         now = explain.time_of(parts.durable, self.at)
-        matched = parts.rule_facts.trial(scope.tenant, event, now.at_us)
+        matched = yield from explain.trial(parts.durable, parts.rule_facts, scope.tenant, event, now)
         return (yield from explain.explain(parts.durable, scope, matched, row, self.holds, now))
+
+
+@Declaration(Op.PREVIOUS, rules.READER, Effect.REPEATABLE, needs_figures=False)
+class Previous(Request[replies.Result[dict[str, Any]]], frozen=True):
+    """Returns what the event in the buffer would gain as `previous` if it were published now."""
+
+    def handle(self, call: Call) -> Steps[replies.Result[dict[str, Any]]]:
+        parts, registry = call.parts, call.parts.registry
+        event = explain.read_event(call.message.buffers, registry.schema, registry.limits)
+        now, tenant = explain.time_of(parts.durable, None), call.who.scope.tenant
+        matched = yield from explain.trial(parts.durable, parts.rule_facts, tenant, event, now)
+        return {"result": decode_json(as_json(matched.watched.previous[0]))}
 
 
 @Declaration(Op.RECEIVE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False, starts_work=False)

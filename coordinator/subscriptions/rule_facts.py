@@ -97,6 +97,7 @@ class RuleFacts:
         return matched._replace(
             keys_of=keys,
             positions_of=keys.positions,
+            values_of=keys.values,
             endings=Endings(conditions),
             schema=self._registry.schema,
         )

@@ -199,6 +199,7 @@ class Client:
     unsubscribe_owner = _blocking(Calls.unsubscribe_owner)
     describe = _blocking(Calls.describe)
     explain = _blocking(Calls.explain)
+    explain_previous = _blocking(Calls.explain_previous)
     explain_queues = _blocking(Calls.explain_queues)
     describe_many = _bulk(_blocking(Calls.describe_many))
     subscription_page = _blocking(Calls.subscription_page)

@@ -55,6 +55,7 @@ class Op(enum.StrEnum):
     ORDERS = "orders"
     BOOKMARKS = "bookmarks"
     EXPLAIN = "explain"
+    PREVIOUS = "previous"
     SEARCH = "search"
     HISTORY = "history"
     TAIL = "tail"

@@ -60,6 +60,7 @@ VALID = [
     ("forget", {"owner": "x", "durable": "x"}),
     *((op, {}) for op in ("sample", "history", "tail", "status", "sets")),
     *(("stats", {"kind": kind}) for kind in ("subscription", "owner", "group")),
+    ("previous", {}),
     ("explain", {"id": "x", "holds": True}),
     ("unsubscribe", {"ids": ["x"]}),
     ("apply", {"name": "x", "size": 0, "checksum": 0}),
@@ -87,7 +88,9 @@ def raw_connection(cluster):
 
     def ask(op, fields):
         header = {"op": op, "request": str(next(numbers)), **fields}
-        socket.send_multipart([MAGIC, msgspec.json.encode(header), *[b'{"n": 1}'] * (op == "explain")])
+        socket.send_multipart(
+            [MAGIC, msgspec.json.encode(header), *[b'{"n": 1}'] * (op in ("explain", "previous"))]
+        )
         while True:
             assert socket.poll(60_000), header
             reply = msgspec.json.decode(socket.recv_multipart()[1])

@@ -113,17 +113,19 @@ def test_after_a_restore_the_stock_is_published_and_its_mail_discarded(guide, tm
         assert restored.mails() == [("ann", "new")]
 
 
-def test_a_watched_lowest_price_mails_only_the_cuts(guide):
+def test_a_search_for_a_lower_price_mails_only_the_cuts(guide):
     client, versions = guide.names["client"], iter(range(2, 99))
 
-    def mailed(price, lowest):
+    def mailed(price):
         row = {"listing": "stock", "title": "Road bike", "status": "live", "version": next(versions)}
-        client.publish(row | {"price": price, "lowest": lowest})
+        client.publish(row | {"price": price})
         return len(guide.mails())
 
-    client.queue_put("daily", watch="lowest")
-    prices = (500, 500), (450, 450), (480, 450), (460, 450), (400, 400)
-    assert [mailed(*one) for one in prices] == [0, 1, 0, 0, 1]
+    client.queue_put("daily", watch="price")
+    for one in list(client.subscriptions()):
+        client.unsubscribe(one.id)
+    client.subscribe("price < previous.price", owner="ann", queue="daily")
+    assert [mailed(price) for price in (500, 450, 450, 480, 400)] == [0, 1, 0, 0, 1]
 
 
 @pytest.mark.parametrize("text_bytes", [2 << 20, 5 << 20])  # too long for a string, and for a batch

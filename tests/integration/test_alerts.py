@@ -220,4 +220,4 @@ def test_the_guide_prints_what_it_says(capsys, monkeypatch):
         code = code[opening.end() :]
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         exec(code, {"client": client})
-    assert capsys.readouterr().out == "[101, 103]\nbob [19.5]\neva [19, 18]\nmatched 9\ncleared 5\n"
+    assert capsys.readouterr().out == "[101, 103]\nbob [19.5]\neva [17, 15]\n[12]\nmatched 9\ncleared 5\n"

@@ -55,6 +55,7 @@ class Operator(User):
         event = {"event_type": "reading", "batch": "", "room": "p0", "n": 0, "v": 9}
         await self.calls.dry_run([event])
         with contextlib.suppress(UnknownIdError):
+            await self.calls.explain_previous(event)
             await self.calls.explain_queues("r4", event, holds=True)
         with contextlib.suppress(CallerError):  # only an injected clock can be read
             await self.calls._queue_request("clock", None)

@@ -14,7 +14,7 @@ from pubsub_cluster.protocol.replies import QueueOutcomeName, WaitsFor
 from tests.simulation.cluster import SimulatedCluster
 
 SEEDS, STEPS = range(8), 110
-OWNERS = {"a": "ann", "b": "bob"}
+OWNERS = {"a": "ann", "b": "bob", "c": "cy"}
 KINDS = [
     {},
     {"cooldown_s": 70},
@@ -50,6 +50,7 @@ class Run:
             self.queues[name] = settings
         self.client.subscribe("n > 5", id="a", owner="ann")
         self.client.subscribe("n > 5", id="b", owner="bob", clear_when="n < 3")
+        self.client.subscribe("n > previous.n", id="c", owner="cy")
 
     def step(self, serial):
         choose, client = self.random.choice, self.client
@@ -106,7 +107,9 @@ class Run:
                     continue  # the wait has ended between the two calls
                 self.seen.update([said.outcome, said.waits_for])
                 states = [
-                    one.state or "matched" for one in now.values() if one.event == event and id in one.ids
+                    one.state or "matched"
+                    for one in now.values()
+                    if one.event["serial"] == event["serial"] and id in one.ids
                 ]
                 is_sent = said.outcome == "new" or (said.outcome, said.waits_for) == ("waiting", "digest")
                 assert states == (["cleared"] if said.outcome == "cleared" else ["matched"] * is_sent), (

@@ -23,6 +23,8 @@ SITES = {
     "briefly new": ({"notify_new": True, "key_ttl_s": 200_000}, [{}, DAILY]),
     "changes": ({"notify_once": True, "watch": "price"}, [{}, DAILY]),
     "new changes": ({"notify_new": True, "watch": "price", "order_by": "t"}, [{}, DAILY]),
+    "cuts": ({"watch": "price", "order_by": "t"}, [{}, {"cooldown_s": 5_000}, DAILY]),
+    "returns": ({"watch": ("price", "kind")}, [{}, {"notify_once": True}]),
     "alarms": ({"notify_cleared": True, "order_by": "t"}, [{}, {"hold_s": 5_000}, {"cooldown_s": 5_000}]),
     "held": ({"hold_s": 5_000}, [{}, {"watch": "price"}]),
 }
@@ -32,7 +34,16 @@ RULES = [
     ("kind = 'b'", "(kind = 'b')"),
     ("price < 30 OR sale < 30", "price<30 OR (sale<30)"),
 ]
+RULES_ON_CHANGES = [
+    ("price <= 0.9 * previous.price", "price<=0.90*previous.price"),
+    ("price > previous.price", "(price>previous.price)"),
+    ("kind = 'a' AND previous.kind = 'b'", "kind='a' and previous.kind='b'"),
+]
 OWNERS = {"s1": "ann", "s2": "ann", "s3": "ann", "s4": "bob"}
+
+
+def shown(event):
+    return str(event["id"]), event.get("n"), *sorted(event.get("previous", {}).items())
 
 
 class History:
@@ -42,6 +53,7 @@ class History:
         self.client, self.now = cluster.client(tenant=self.tenant), datetime(2040, 1, 2, tzinfo=UTC)
         self.calls, self.count, self.received, self.rules = [], 0, 0, {}
         common, variants = SITES[site]
+        self.choices = RULES + 2 * RULES_ON_CHANGES * ("watch" in common)
         self.queues = [f"q{at}" for at in range(len(variants))]
         for name, own in zip(self.queues, variants, strict=True):
             self.both("queue_put", name, key="id", **common, **own)
@@ -67,7 +79,7 @@ class History:
     def save(self):
         name = self.random.choice(list(OWNERS))
         if name not in self.rules or self.random.random() < 0.3:
-            self.rules[name] = self.random.choice(RULES)
+            self.rules[name] = self.random.choice(self.choices)
         fields = {"queue": self.random.choice(self.queues), "enabled": self.random.random() < 0.8}
         rule = self.random.choice(self.rules[name])
         self.both("subscribe", rule, id=name, owner=OWNERS[name], replace=True, **fields)
@@ -96,19 +108,12 @@ class History:
         for name in self.queues:
             expected, found = [], []
             while items := self.model.queue_receive(name):
-                expected += [
-                    (one.subscription.id, one.state, str(one.event["id"]), one.event.get("n"))
-                    for one in items
-                ]
+                expected += [(one.subscription.id, one.state, *shown(one.event)) for one in items]
                 self.model.queue_ack(name, items)
             if has_failed:
                 self.client.queue_nack(name, self.client.queue_receive(name), delay_s=0, error="refused")
             while items := self.client.queue_receive(name):
-                found += [
-                    (id, one.state or "matched", str(one.event["id"]), one.event.get("n"))
-                    for one in items
-                    for id in one.ids
-                ]
+                found += [(id, one.state or "matched", *shown(one.event)) for one in items for id in one.ids]
                 self.client.queue_ack(name, items)
             self.calls.append(("receive", name))
             extra, missing = Counter(found) - Counter(expected), Counter(expected) - Counter(found)

@@ -147,6 +147,7 @@ class AlertState:
         self.on_unheard: Callable[[int, int], None] = lambda *_: None  # see `Silence.note_unheard`
         self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self._policies, self._revision = QueuePolicies((), table.totals()), -1
+        self._watching, self._watching_of = self._policies, self._policies
 
     @property
     def policies(self) -> QueuePolicies:
@@ -156,6 +157,15 @@ class AlertState:
             self._policies = QueuePolicies([one for one in queues if one.is_open], self.table.totals())
             self._revision = self._queues.filter_revision if len(self._policies) == len(queues) else -1
         return self._policies
+
+    @property
+    def watching(self) -> QueuePolicies:
+        """Those of the queues with `watch`. They are a copy, because policies count the events they see."""
+        if (policies := self.policies) is not self._watching_of:
+            numbers = [number for number, one in policies.definitions.items() if one.settings.watch]
+            self._watching = QueuePolicies([self._queues[one] for one in numbers], self.table.totals())
+            self._watching_of = policies
+        return self._watching
 
     @property
     def is_filling(self) -> bool:
@@ -218,7 +228,8 @@ class AlertState:
         )
         records = KeyRecords(matched, self.newest, lateness, seconds_of(now.at_us))
         if news := (yield from records.news(policies)):
-            lateness = lateness._replace(ranks=b"".join([lateness.ranks, *records.entries]))
+            ranks = b"".join([lateness.ranks, *records.entries])
+            lateness = lateness._replace(ranks=ranks, values=matched.watched.records)
         tenant = tenant_of(matched.publisher)
         assert matched.endings is not None
         return Judge(
@@ -328,7 +339,7 @@ class AlertState:
         if plan.kept.keys:
             packs = Packs([*plan.kept.keys, *packs.keys], [*plan.kept.values, *packs.values])
         update = Update(plan.changed_keys.tolist(), packs, withdrawals, 0, plan.origins, plan.passed)
-        update.rows, update.ranks = plan.rows, plan.lateness.ranks
+        update.rows, update.ranks, update.values = plan.rows, plan.lateness.ranks, plan.lateness.values
         return Change(
             update, figures, counts_by_queue(after.queue), added_counts(decision, is_kept), plan.room
         )
@@ -355,7 +366,10 @@ class AlertState:
 
         It must even if it changes nothing, while a change that it has seen may yet be taken back.
         """
-        return bool(plan.decision.after.size or plan.rows or plan.lateness.ranks or self._staged)
+        lateness = plan.lateness
+        return bool(
+            plan.decision.after.size or plan.rows or lateness.ranks or lateness.values or self._staged
+        )
 
     def stage(self, record: int, tenant: str, change: Change) -> None:
         """Apply a change that is about to be written with a record."""

@@ -65,13 +65,9 @@ class KeyRecords:
 
     def _news_of(self, sharers: Sharers) -> Steps[list[News]]:
         keys, lateness = (yield from self._matched.keys_of(sharers.key)), self._lateness
-        number, own = next(iter(sharers.queues.values()))[0], keys.nonzero()[0]
-        if lateness.late:
-            own = own[lateness.counts(np.full(len(own), number, np.uint32), own)]
-        if any(sharers.queues):  # changes need each key's events together, as they count
-            own = own[np.lexsort((lateness.places_of(np.full(len(own), number, np.uint32), own), keys[own]))]
+        number, own = sharers.first_queue, counted_events(sharers, keys, lateness)
         distinct, key_idx = distinct_with_indices(keys[own])
-        first = yield from self._newest.find(names := _names(sharers, distinct), self._now_s)
+        first = yield from self._newest.find(names := names_of(sharers, distinct), self._now_s)
         is_unknown = first == NO_RANK
         first[is_unknown] = self._stamp
         for order, had_rank in lateness.had_ranks:
@@ -81,29 +77,24 @@ class KeyRecords:
             self.entries.append(entries_of(names[is_unknown], first[is_unknown], SECONDS_MAX))
         changes = {}
         for attribute in {one for watched in sharers.queues for one in watched}:
-            values = (yield from self._matched.keys_of(attribute))[own].view(np.int64)
-            changes[attribute] = yield from self._changes(sharers, attribute, distinct, key_idx, values)
+            changes[attribute] = yield from self._changes(sharers, attribute, distinct, key_idx, own)
         return [
             self._combined(queues, len(keys), own, key_idx, first, [changes[one] for one in watched])
             for watched, queues in sharers.queues.items()
         ]
 
     def _changes(
-        self, sharers: Sharers, attribute: str, keys: U8, key_idx: I8, values: I8
+        self, sharers: Sharers, attribute: str, keys: U8, key_idx: I8, own: I8
     ) -> Steps[tuple[I8, Mask]]:
-        """Return the stamp of each key's last stored change, and which events change its value."""
-        value_names, stamp_names = (_names(sharers, keys, attribute, one) for one in ("value", "stamp"))
-        stored = yield from self._newest.find(np.append(value_names, stamp_names), self._now_s)
-        at = values.nonzero()[0]  # an event without the value leaves it as it is
-        starts, before = run_starts(key_idx[at]), np.roll(values[at], 1)
-        before[starts] = stored[key_idx[at[starts]]]
-        is_change = np.zeros(len(values), np.bool_)
-        is_change[at] = (before != values[at]) & (before != NO_RANK)
-        last = at[with_end(starts, len(at))[1:] - 1]
-        last, changed = last[values[last] != stored[key_idx[last]]], np.unique(key_idx[is_change])
-        self.entries.append(entries_of(value_names[key_idx[last]], values[last], SECONDS_MAX))
-        self.entries.append(entries_of(stamp_names[changed], np.full(len(changed), self._stamp), SECONDS_MAX))
-        return stored[len(keys) :].clip(0), is_change
+        """Return the stamp of each key's last stored change, and which of some events change its value."""
+        stored = yield from self._newest.find(
+            names := names_of(sharers, keys, attribute, "stamp"), self._now_s
+        )
+        changes = self._matched.watched.changes.get((sharers.salt, attribute))  # none if the queue is too new
+        is_change = np.zeros(len(own), np.bool_) if changes is None else changes[own]
+        changed = np.unique(key_idx[is_change])
+        self.entries.append(entries_of(names[changed], np.full(len(changed), self._stamp), SECONDS_MAX))
+        return stored.clip(0), is_change
 
     def _combined(
         self,
@@ -127,6 +118,17 @@ class KeyRecords:
         return news
 
 
-def _names(sharers: Sharers, keys: U8, *part: str) -> I8:
+def counted_events(sharers: Sharers, keys: U8, lateness: Lateness) -> I8:
+    """Return the events that have a key and are not late. For `watch`, a key's are together and in order."""
+    own, number = keys.nonzero()[0], sharers.first_queue
+    if lateness.late:
+        own = own[lateness.counts(np.full(len(own), number, np.uint32), own)]
+    if any(sharers.queues):
+        own = own[np.lexsort((lateness.places_of(np.full(len(own), number, np.uint32), own), keys[own]))]
+    return own
+
+
+def names_of(sharers: Sharers, keys: U8, *part: str) -> I8:
+    """Return under which names a part of some keys' records is stored."""
     salt = np.uint64(stable_hash(sharers.salt, *part) if part else sharers.salt)
     return mixed(keys ^ salt).view(np.int64)

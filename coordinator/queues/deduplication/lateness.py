@@ -11,7 +11,7 @@ compared only within a *scale*, such as ISO text or epoch seconds. Queues with t
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import compress
 from typing import NamedTuple
 
@@ -70,6 +70,8 @@ class Lateness(NamedTuple):
         The `Alerts.key`, name and rank of each of `ranks` that an alarm would keep.
     had_ranks : sequence of (Order, bool[events])
         Which events' keys each order knew already.
+    values : mapping of int to bytes
+        See `Update`.
     """
 
     late: Sequence[tuple[Order, Mask]] = ()
@@ -79,6 +81,7 @@ class Lateness(NamedTuple):
     places: Sequence[tuple[Order, I8]] = ()
     lasting: Sequence[tuple[U8, I8, I8]] = ()
     had_ranks: Sequence[tuple[Order, Mask]] = ()
+    values: Mapping[int, bytes] = {}
 
     def final_ranks(self, alarmed: Sequence[U8]) -> bytes:
         """Return `ranks`, in which those of some keys do not expire. A key's next event replaces them."""

@@ -92,6 +92,13 @@ class NewestRanks:
             )
         return ranks
 
+    def find_values(self, keys: list[int]) -> Steps[dict[int, bytes]]:
+        """Return the committed `Update.values` of some signed keys; raises `StoreError`."""
+        values = (yield from self._table.read(Read((), 0, valued=keys))).values
+        found = {key: value for key, value in values.items() if value is not None}
+        self._on_damage(len(values) - len(found))  # the key's next value replaces it
+        return found
+
     def stage(self, update: Update) -> None:
         """Let `find` see an update that is about to be written, and number its row."""
         if update.ranks:

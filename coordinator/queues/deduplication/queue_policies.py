@@ -53,6 +53,11 @@ class Sharers(NamedTuple):
     salt: int
     queues: dict[tuple[str, ...], list[int]]
 
+    @property
+    def first_queue(self) -> int:
+        """It stands for all in `Lateness`."""
+        return next(iter(self.queues.values()))[0]
+
 
 class QueuePolicies(Policies):
     """`sources` lists the keys of each tenant, and `source` has each slot's index in its tenant's list.

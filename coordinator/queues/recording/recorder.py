@@ -379,7 +379,7 @@ class Recorder:
         )
         header, now_s = outbox.without_known(header), time.monotonic()
         yield from dedup.complete(header.shares, record.report_offsets)
-        if is_stored := bool(header.shares or dedup.updates or dedup.ranks):
+        if is_stored := bool(header.shares or dedup.updates or dedup.ranks or matched.watched.records):
             counts = [(one.queue, one.count) for one in header.shares]
             self._refused_large_batches[tenant] = _Built(content, counts, writer.size_bytes)
             self._check_room(counts, writer.size_bytes, dedup.withdrawn)

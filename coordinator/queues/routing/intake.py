@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import tzinfo
 from itertools import accumulate, compress, pairwise
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -73,6 +73,25 @@ class Member(NamedTuple):
     first_event: int
 
 
+class Watched(NamedTuple):
+    """What a publication's watched values mean; see `read_watched`.
+
+    Attributes
+    ----------
+    previous : sequence of dict
+        What each event gains.
+    changes : mapping of (int, str) to bool[events]
+        By `Sharers.salt` and attribute, the events that change its value.
+    records : mapping of int to bytes
+        See `Update.values`.
+    """
+
+    previous: Sequence[Mapping[str, Any]] = ()
+    changes: Mapping[tuple[int, str], npt.NDArray[np.bool_]] = {}
+    records: Mapping[int, bytes] = {}
+    is_resent: bool = False
+
+
 class Matched(NamedTuple):
     """A matched publication.
 
@@ -96,6 +115,8 @@ class Matched(NamedTuple):
         If it stands for several publications of one tenant. It is then named after the first.
     positions_of : callable
         Does `ordering.positions_of` for the values of an attribute.
+    values_of : callable
+        Returns each event's value of an attribute, or None.
     """
 
     publisher: str
@@ -113,6 +134,8 @@ class Matched(NamedTuple):
     members: Sequence[Member] = ()
     positions_of: Callable[[str, int, tzinfo, bool], Steps[Positions]] | None = None
     schema: Schema = EMPTY_SCHEMA
+    values_of: Callable[[str], Steps[list[Any]]] | None = None
+    watched: Watched = Watched()
 
     def publications(self) -> Sequence[Member]:
         """Return the members, or the one publication as such."""

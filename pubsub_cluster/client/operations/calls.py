@@ -68,6 +68,7 @@ from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.record import Name, name_text, state_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.timestamps import at_us, validity_us
+from pubsub_cluster.protocol.batch.previous import documents_with_previous
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 from pubsub_cluster.protocol.paths import client_endpoint, default_data_dir
 
@@ -416,6 +417,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         payload = payload_of_documents([document_of(event)])
         found = await self.describe(id, expression=True)
         schema, limits, _ = await self.sample()
+        if previous := await self.explain_previous(event):
+            payload = payload_of_documents(documents_with_previous(*payload[:2], 0, [previous]))
         tree = await self._compute(
             lambda: explain_event(
                 expression_from_any(found["expr"], for_stored_rules(limits), schema), payload, schema, limits

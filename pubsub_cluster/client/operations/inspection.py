@@ -5,7 +5,7 @@ from __future__ import annotations
 from numbers import Integral
 from typing import Any
 
-from pubsub_cluster.base.errors import ForbiddenError
+from pubsub_cluster.base.errors import EventError, ForbiddenError, LimitError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, check_limit
 from pubsub_cluster.calls.queue_outcomes import QueueOutcomes
 from pubsub_cluster.client.catalogue import CatalogueCalls
@@ -66,6 +66,18 @@ class InspectionCalls:
         if isinstance(at, Integral):
             at = min(max(int(at), INT64_MIN), INT64_MAX - 1)
         fields = {"id": name_text(id), "holds": holds, "at": at}
+        reply = await self._ask_about(event, Op.EXPLAIN, fields)
+        return None if reply is None else QueueOutcomes.from_reply(reply)
+
+    async def explain_previous(self, event: Any) -> dict[str, Any]:
+        """Return what an event would gain as `previous`; nothing if the cluster refuses to say."""
+        try:
+            reply = await self._ask_about(event, Op.PREVIOUS, {})
+        except EventError, LimitError:  # the explanation reports these
+            return {}
+        return {} if reply is None else dict(reply["result"])
+
+    async def _ask_about(self, event: Any, op: Op, fields: dict[str, Any]) -> dict[str, Any] | None:
         document = document_of(event)
         # The cluster cannot refuse a much larger frame: ZeroMQ drops the connection.
         size_bytes_max = await self._catalogue.limit("batch_size_bytes_max")
@@ -77,10 +89,9 @@ class InspectionCalls:
             "Leave out attributes that no rule or queue reads.",
         )
         try:
-            reply = await self._session.ask(Op.EXPLAIN, fields, [document])
+            return (await self._session.ask(op, fields, [document])).header
         except ForbiddenError:
             return None
-        return QueueOutcomes.from_reply(reply.header)
 
     async def _inspect(self, op: Op, **fields: Any) -> dict[str, Any]:
         header = (await self._session.ask(op, fields)).header

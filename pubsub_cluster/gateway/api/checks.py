@@ -27,6 +27,7 @@ from pubsub_cluster.language.reference.explain import explanation_to_json
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.decode import flat_events
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
+from pubsub_cluster.protocol.batch.previous import with_previous
 from pubsub_cluster.protocol.messages import Op
 
 TIME_LIMIT_S = 2
@@ -86,12 +87,13 @@ async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest)
             "valid_now": (start is None or start <= now_us) and (end is None or now_us < end),
             "enabled": found["enabled"],
         }
+    event = with_previous(body.event, await caller.client.explain_previous(body.event))
     async with evaluation_turn(request):
         schema, limits, _ = await caller.client.sample()
-        about |= await asyncio.to_thread(_explained, written, body.event, schema, limits, body.id is not None)
+        about |= await asyncio.to_thread(_explained, written, event, schema, limits, body.id is not None)
     if body.id is not None:
         with contextlib.suppress(LimitError):  # too large to send, but its conditions can be shown
-            if queues := await caller.client.explain_queues(body.id, body.event, holds=about["holds"]):
+            if queues := await caller.client.explain_queues(body.id, event, holds=about["holds"]):
                 about |= queues.to_json()
                 about["queues"] = [with_times(one, "until") for one in about["queues"]]
     return json_response(about)

@@ -31,6 +31,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.protocol.batch.decode import flat_events
 from pubsub_cluster.protocol.batch.payload import Payload, payload_from_documents
+from pubsub_cluster.protocol.batch.previous import json_with_previous
 
 MATCHES_SHOWN = 50
 MISSES_SHOWN = 10
@@ -57,6 +58,8 @@ class Trial:
         """Read an event as the cluster would; raises `EventError`."""
         schema, limits, _ = await client.sample()
         data = event_json.encode(errors="replace")
+        if previous := await client.explain_previous(data):
+            data = json_with_previous(data.rstrip(), previous)
         payload = payload_from_documents("json", [data])
         [values] = await asyncio.to_thread(lambda: list(flat_events(payload, schema, limits)))
         if isinstance(values, EventError):

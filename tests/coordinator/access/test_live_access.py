@@ -72,6 +72,7 @@ REQUESTS = {
     "orders": ("p", {}),
     "bookmarks": ("p", {"values": {}}),
     "explain": ("so", {"id": "none", "holds": True}),
+    "previous": ("so", {}),
     "search": ("so", {"text": ""}),
     "history": ("o", {}),
     "tail": ("o", {}),

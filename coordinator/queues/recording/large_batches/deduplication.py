@@ -280,7 +280,9 @@ class LargeBatchDeduplication:
 
     def last_update(self, nonce: int) -> Update | None:
         """Return the update that is stored with the record, if any queue deduplicates."""
-        return Update(nonce=nonce, origins=self._origins, ranks=self.ranks) if self._origins else None
+        if not self._origins:
+            return None
+        return Update(nonce=nonce, origins=self._origins, ranks=self.ranks, values=self._lateness.values)
 
     def apply(self, nonce: int | None) -> Steps[None]:
         """Change the digests once the record with this nonce is committed, or if none is needed."""

@@ -1,20 +1,32 @@
-"""The stored form of the newest rank of each key, and its statements; see `newest`."""
+"""The stored form of the newest rank of each key, and its statements; see `newest`.
+
+The table also has the records of watched values. They differ in size, and so do not pass through the journal.
+"""
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.coordinator.queues.store.state.jobs import DropNewest, MoveNewest
-from pubsub_cluster.coordinator.queues.store.state.schema import LISTED, as_json
+from pubsub_cluster.coordinator.queues.store.state.schema import (
+    LISTED,
+    as_json,
+    decode_integers,
+    integers,
+    sealed,
+    unsealed,
+)
+from pubsub_cluster.coordinator.storage.sqlite_checks import insert_rows
 
 # SQL compares the bytes of `until`, the last second in which an entry counts, so it is big-endian and first.
 ENTRY = np.dtype([("until", ">u4"), ("check", "<u4"), ("key", "<i8"), ("rank", "<i8")])
 _SIZE = ENTRY.itemsize
+_FOR_EVER = b"\xff" * 4  # as `until`
 
 
 def entries_of(keys: I8, ranks: I8, until_s: int) -> bytes:
@@ -50,6 +62,20 @@ def read(connection: sqlite3.Connection, keys: Sequence[int]) -> bytes:
     """Return the table's entries of some keys, unchecked."""
     query = f"SELECT group_concat(hex(value), '') FROM newest WHERE key IN {LISTED}"
     return bytes.fromhex(connection.execute(query, [as_json(keys)]).fetchone()[0] or "")
+
+
+def read_values(connection: sqlite3.Connection, keys: Sequence[int]) -> dict[int, bytes | None]:
+    """Return the records of watched values that some keys have; None for a damaged one."""
+    query = f"SELECT {integers('key')}, group_concat(hex(value)) FROM newest WHERE key IN {LISTED}"
+    found, texts = connection.execute(query, [as_json(keys)]).fetchone()
+    rows = zip(decode_integers(found), (texts or "").split(","), strict=False)
+    return {key: unsealed(key, bytes.fromhex(text)[len(_FOR_EVER) :]) for key, text in rows}
+
+
+def write_values(connection: sqlite3.Connection, values: Mapping[int, bytes]) -> None:
+    """Store records of watched values."""
+    rows = [(key, _FOR_EVER + sealed(key, values[key])) for key in sorted(values)]
+    insert_rows(connection, "newest", rows, "(key) DO UPDATE SET value = excluded.value")
 
 
 def read_journal(connection: sqlite3.Connection) -> list[tuple[int, bytes]]:

@@ -47,6 +47,8 @@ def read_page(connection: sqlite3.Connection, job: Read, totals: Totals) -> Page
             page.waits = alarm_index.waits_of(connection, [job.due[0][0]], totals)
         if job.ranked:
             page.ranks = newest_rows.read(connection, job.ranked)
+        if job.valued:
+            page.values = newest_rows.read_values(connection, job.valued)
         if job.open_from is not None:
             page.open_keys = _list_keys(connection, *job.open_from, job.row_count_max, totals, job.open_alarm)
         if job.list_from is not None:

@@ -117,6 +117,8 @@ class Writer:
             self._close_large_batch(update.nonce)
             origins += update.origins
             passed += update.passed
+            if update.values:
+                newest_rows.write_values(self._connection, update.values)
             if update.ranks:
                 ranks.append((update.ranks_number, update.ranks))
         if ranks:
