@@ -10,6 +10,7 @@ import pytest
 
 from pubsub_cluster.readers import BadLine, Reader
 from pubsub_cluster.readers.logs.exports import unwrapped
+from tests.readers.reading import Read
 
 WINDOWS = Path(__file__).parents[1] / "data" / "logs" / "windows"
 AUDIT = "msg=audit(1767607200.000:7):"
@@ -100,3 +101,15 @@ def test_evtx_is_read_past_damage_without_a_warning_filter(monkeypatch: pytest.M
         patch.delattr("warnings.catch_warnings")
         events, bad = read(data[:4_700] + b"\xff" * 20 + data[4_720:])
     assert events == read(data)[0][1:] and [each.line for each in bad] == [1]
+
+
+@pytest.mark.parametrize("before", [0, 50, 5_000])
+def test_a_run_of_zeros_does_not_make_a_log_binary(before: int) -> None:
+    line = b"Mar  5 10:00:00 web1 sshd[7]: Failed password\n"
+    read = Read(line * before + bytes(300) + line * 5, "auth.log")
+    assert ([event["program"] for event in read.events], read.errors) == (["sshd"] * (before + 5), "")
+
+
+@pytest.mark.parametrize("data", [b"DATA" + bytes(300), bytes(range(32)) * 9 + bytes(300)])
+def test_binary_data_with_a_run_of_zeros_is_refused(data: bytes) -> None:
+    assert "binary data" in Read(data).errors

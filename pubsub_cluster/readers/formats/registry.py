@@ -85,6 +85,7 @@ _UNSUPPORTED_TEXT = {
 }
 _CONTROL = re.compile(rb"[\x00-\x08\x0e-\x1a]")
 _CONTROL_SHARE_MAX = 0.04
+_HOLE = re.compile(rb"\0{16,}")  # a crash leaves such a run among the lines of a text file
 
 
 def register_format(added: Format) -> None:
@@ -112,6 +113,7 @@ def choose_format(source: Source, choose_text: Callable[[Source], Format]) -> Fo
             return each
     _refuse(source.head, _UNSUPPORTED_BINARY)
     start = source.head[:4096]
+    start = _HOLE.sub(b"", start) if b"\n" in start else start
     if not source.options.encoding and encoding_of(start) == "utf-8" and not is_unmarked_utf16(start):
         is_binary = len(_CONTROL.findall(start)) > max(_CONTROL_SHARE_MAX * len(start), 2)
         if is_binary and start.strip(b"\0") and not NDJSON.detect(source.head):

@@ -88,7 +88,7 @@ def _read_lines(parse: LineParser, what: str, source: Source) -> Iterator[Block]
 
 
 def _event(parse: LineParser, what: str, data: bytes) -> Event | None:
-    event = parse(text := data.decode(errors="replace").rstrip("\r"))  # a log mixes its senders' encodings
+    event = parse(text := data.decode(errors="replace").strip("\0\r"))  # a log mixes its senders' encodings
     if event is None:
         remedy = "To search the lines as they are, use --input-format text."
         raise EventError(f"the line is not {what}", seen=text[:80], remedy=remedy)
