@@ -326,3 +326,35 @@ def test_a_hidden_sheet_does_not_stand_in_for_an_empty_one() -> None:
         old.append(row)
     book.save(file)
     assert Read(file.getvalue()).events == []
+
+
+@pytest.mark.parametrize("header_line", [None, 1, 2])
+def test_a_header_may_have_two_rows(header_line: int | None) -> None:
+    rows: list[list[Any]] = [["name", "Q1"], [None, "x", "y"], ["a", 2, 3], ["b", 5, 6]]
+    read = Read(merged(rows, "A1:A2", "B1:C1"), header_line=header_line)
+    assert read.events == [{"name": "a", "x": 2, "y": 3}, {"name": "b", "x": 5, "y": 6}]
+    assert (read.numbers, read.errors) == ([3, 4], "")
+
+
+@pytest.mark.parametrize("key", [1, "k"])
+@pytest.mark.parametrize("titles", [[], [["Customers"], []]])
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_header_of_two_rows_invents_no_event(key: Any, titles: list[list[str]], count: int) -> None:
+    event = {"id": key, "name": "Ann", "city": "Oslo", "street": "Elm St"}
+    rows = [*titles, ["id", "name", "Address"], [None, None, "city", "street"], *[[*event.values()]] * count]
+    top = len(titles) + 1
+    read = Read(merged(rows, f"A{top}:A{top + 1}", f"B{top}:B{top + 1}", f"C{top}:D{top}"))
+    assert (read.events, read.errors) == ([event] * count, "")
+
+
+def test_rules_may_have_a_header_of_two_rows() -> None:
+    rows: list[list[Any]] = [["expr", "Contact"], [None, "team", "room"], ["p > 1", "ops", "B2"]]
+    (item,) = read_subscriptions(io.BytesIO(merged(rows, "A1:A2", "B1:C1")))
+    assert (item["expr"], item["metadata"]) == ("p > 1", {"team": "ops", "room": "B2"})
+
+
+def test_units_and_a_tall_cell_beside_the_table_are_no_part_of_the_header() -> None:
+    rows: list[list[Any]] = [["item", "fee"], [None, "EUR"], ["a", 20], ["b", 30]]
+    assert Read(merged(rows, "A1:A2")).events == [{"item": "a", "fee": 20}, {"item": "b", "fee": 30}]
+    rows = [["item", "fee", "Draft"], *[["a", 20]] * 5]
+    assert Read(merged(rows, "C1:C6")).events == [{"item": "a", "fee": 20}] * 5

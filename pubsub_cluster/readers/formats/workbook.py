@@ -32,6 +32,7 @@ from pubsub_cluster.readers.formats.workbook_xml import (
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
 
 SHEETS_SHOWN_MAX = 10
+HEADER_ROWS_MAX = 4
 
 Choice: TypeAlias = Callable[[list["Sheet"]], tuple["Sheet", list["Sheet"]]]
 """Returns the sheet to read, and those that might have been meant."""
@@ -102,7 +103,11 @@ class Sheet:
     def dialect(self) -> CsvDialect | None:
         """The layout of its table; None if it is empty."""
         header_line = self._source.options.header_line
-        below = (row for row in self._rows(is_sample=True) if row[0] >= (header_line or 1))
+        tall = {(top, last) for (top, _), last in self._last_rows.items() if 0 < last - top < HEADER_ROWS_MAX}
+        start = min(
+            (top for top, last in tall if top <= (header_line or 1) <= last), default=header_line or 1
+        )
+        below = (row for row in self._rows(is_sample=True) if row[0] >= start)
         rows = list(islice(below, SAMPLE_ROWS))
         if not rows:
             return None
@@ -111,6 +116,9 @@ class Sheet:
         table = [Row(line, line + 1, [_trimmed(cells.get(at, "")) for at in used]) for line, cells in rows]
         # Numbers that are stored as text are written as in their author's locale, like those between `;`.
         found = dialect_of_rows(table, ";", has_header_first=header_line is not None)
+        spans = dict(sorted(one for one in tall if one[0] <= found.header_line))
+        if spans and not (found.units_line and all(found.columns)):  # short names may pass for units
+            found = dialect_of_rows(_joined(table, spans), ";", has_header_first=header_line is not None)
         kept = [i for i, name in enumerate(found.columns) if name or i == 0]  # the first may be an index
         self._columns = [used[i] for i in kept]
         unnamed = set(used) - set(self._columns)
@@ -118,6 +126,10 @@ class Sheet:
         self._stray = next(((line, at) for line, cells in body for at in cells if at in unnamed), None)
         sample = [[cells[i] for i in kept] for cells in found.sample]
         return replace(found, columns=tuple(found.columns[i] for i in kept), sample=sample)
+
+    @cached_property
+    def _last_rows(self) -> dict[tuple[int, int], int]:
+        return self._book.last_merged_rows(self._part)
 
     def titles(self) -> list[str]:
         """Return the cells above the header."""
@@ -180,7 +192,7 @@ class Sheet:
 
     def _rows(self, is_sample: bool) -> Iterator[tuple[int, dict[int, str]]]:
         """Yield the rows that are not empty, as texts by the number of their column."""
-        size_bytes, last_rows = 0, {} if is_sample else self._book.last_merged_rows(self._part)
+        size_bytes, last_rows = 0, {} if is_sample else self._last_rows
         if last_rows and (dialect := self.dialect):  # a merged title or name does not reach into the table
             last_rows = {first: last for first, last in last_rows.items() if first[0] >= dialect.data_line}
         for line, stored in self._book.rows(self._part):
@@ -247,6 +259,17 @@ class Sheet:
                 topic="zero result",
             )
         return self._has_results
+
+
+def _joined(rows: list[Row], last_lines: dict[int, int]) -> list[Row]:
+    """Join the rows that a merged cell spans, as in a header of two rows. A column's lowest name wins."""
+    joined: list[Row] = []
+    for row in rows:
+        if joined and row.line <= last_lines.get(joined[-1].line, 0):
+            line, _, above = joined.pop()
+            row = Row(line, row.next_line, [b or a for a, b in zip(above, row.cells, strict=True)])
+        joined.append(row)
+    return joined
 
 
 def _reference(line: int, column: int) -> str:

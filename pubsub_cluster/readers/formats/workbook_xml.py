@@ -17,7 +17,7 @@ import re
 import zipfile
 from collections.abc import Iterator
 from functools import lru_cache, partial
-from itertools import chain, pairwise
+from itertools import chain
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 from xml.parsers import expat
@@ -40,7 +40,7 @@ SPLIT_REMEDY = "Save the sheet as CSV, which has no such limit."
 
 _PIECE_BYTES, _RANGE_BYTES = 1 << 16, 256
 _ESCAPE = re.compile(r"_x([0-9A-Fa-f]{4})_")
-_RANGE = re.compile(r"(\D+)(\d+):\D+(\d+)")
+_MERGE = re.compile(rb"""<(?:\w+:)?mergeCell\s+ref\s*=\s*["']([$A-Za-z]+)(\d+):[$A-Za-z]+(\d+)["']""")
 _TRUE = ("1", "true")
 
 
@@ -107,15 +107,14 @@ class WorkbookXml:
 
     def last_merged_rows(self, sheet: SheetPart) -> dict[tuple[int, int], int]:
         """Return the last row of each merged cell, by its first row and column."""
-        last_rows = {}
+        last_rows, text = {}, b""
         with _parsing():
-            # They follow the rows, so a search of the bytes saves most sheets a pass. UTF-16 has zeros.
-            pairs = pairwise(chain([b""], self._pieces(sheet.part)))
-            if any(b"mergeCell" in (a[-20:] + b).replace(b"\0", b"") for a, b in pairs):
-                for tag, given in self._items(sheet.part, has_rows=False):
-                    if tag == "mergeCell" and (found := _RANGE.fullmatch(given.get("ref", ""))):
-                        self._hold(_RANGE_BYTES)
-                        last_rows[int(found[2]), _column(found[1])] = int(found[3])
+            # They follow the rows, so a search of the bytes saves parsing the sheet twice. UTF-16 has zeros.
+            for piece in self._pieces(sheet.part):
+                text = text[-_RANGE_BYTES:] + piece.replace(b"\0", b"")
+                for letters, first, last in _MERGE.findall(text) if b"mergeCell" in text else ():
+                    self._hold(_RANGE_BYTES)
+                    last_rows[int(first), _column(letters.decode())] = int(last)
         return last_rows
 
     def _read_main(self, main: str, related: dict[str, tuple[str, str]]) -> None:
@@ -170,8 +169,8 @@ class WorkbookXml:
         with open_member(self._archive, self._entry(part)) as file:
             yield from iter(partial(file.read, _PIECE_BYTES), b"")
 
-    def _items(self, part: str, has_rows: bool = True) -> Iterator[tuple[str, Any]]:
-        found, size_bytes = _Items(self._strings, has_rows), 0
+    def _items(self, part: str) -> Iterator[tuple[str, Any]]:
+        found, size_bytes = _Items(self._strings), 0
         parser = expat.ParserCreate()
         parser.buffer_text = True
         parser.StartElementHandler, parser.EndElementHandler = found.start, found.end
@@ -188,11 +187,10 @@ class WorkbookXml:
 class _Items:
     """Collects a part's rows (number and cells), shared strings (text) and other elements (attributes)."""
 
-    def __init__(self, strings: list[str], has_rows: bool) -> None:
+    def __init__(self, strings: list[str]) -> None:
         self.items: list[tuple[str, Any]] = []
         self.text_size = self._depth = self._line = 0
         self._strings, self._pieces, self._cells = strings, list[str](), list[StoredCell]()
-        self._data_tags = ("sheetData", "sst") if has_rows else ()
         self._is_in_data = self._is_open = self._is_phonetic = False
 
     def start(self, name: str, given: dict[str, str]) -> None:
@@ -201,7 +199,7 @@ class _Items:
         if self._depth > DEPTH_MAX:
             raise ValueError(f"its XML is nested more than {DEPTH_MAX} deep")
         if not self._is_in_data:
-            self._is_in_data = tag in self._data_tags
+            self._is_in_data = tag in ("sheetData", "sst")
             self.items.append((tag, given))
         elif tag == "c":  # a row or cell without a reference follows the previous one
             cells, letters = self._cells, given.get("r", "").rstrip("0123456789")
