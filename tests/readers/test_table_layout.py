@@ -188,7 +188,7 @@ def test_stray_quotes_around_short_events_are_refused() -> None:
     assert "look like rows" in Read('id,n,note\n1,5,"see\n2,6\n3,7,28"\n', "e.csv").errors
 
 
-def test_only_a_label_that_adds_up_needs_the_row_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_both_parsers_find_the_same_totals(monkeypatch: pytest.MonkeyPatch) -> None:
     draw, kinds = random.Random(0), set()
     names, amounts = ["a", "b", "c", "Total Recall", "Total", "Subtotal"], ["", "10", "20", "30"]
     for _ in range(150):
@@ -202,9 +202,14 @@ def test_only_a_label_that_adds_up_needs_the_row_reader(monkeypatch: pytest.Monk
         assert (read.events, read.notes) == (expected.events, expected.notes)
         reader = Reader(io.BytesIO(text.encode()), ReadOptions(**options), on_note=lambda _: None)
         (block,) = reader.blocks(tables=True)
-        assert (block.table is not None) == (len(read.events) == 7)
         kinds.add(block.table is None)
     assert len(kinds) == 2
+
+
+def test_a_name_like_a_label_does_not_need_the_row_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", 0)
+    text = b"title,genre,minutes\nUp,comedy,96\nTotal Recall,action,113\n"
+    assert [block.table is None for block in Reader(io.BytesIO(text)).blocks(tables=True)] == [False]
 
 
 @pytest.mark.usefixtures("parser")
@@ -223,3 +228,25 @@ def test_a_row_with_an_identifying_value_is_no_total(keys: tuple[Any, ...]) -> N
 def test_text_after_the_label_identifies_a_row_and_an_index_does_not() -> None:
     assert len(Read("kind,mb,host\nused,40,a\nfree,70,a\ntotal,110,a\n", "e.csv").events) == 3
     assert len(Read(",item,price\n0,lamp,40\n1,desk,70\n2,Total,110\n", "e.csv").events) == 2
+
+
+def test_an_index_may_hold_the_label() -> None:
+    assert len(Read(",count,price\n0,1,40\n1,2,70\nTotal,3,110\n", "e.csv").events) == 2
+
+
+@pytest.mark.usefixtures("parser")
+@pytest.mark.parametrize(
+    ("rows", "kept"),
+    [
+        ("Shell,500,10/BP,900,20/Total,613,30", "Shell/BP/Total"),
+        ("a,1,/b,2,/Total Wine,3,/c,4,", "a/b/Total Wine/c"),
+        ("a,10,/b,20,/Dim Sum,30,/c,4,/Total,64,", "a/b/Dim Sum/c"),
+        ("a,40,/Total Wine,40,", "a/Total Wine"),
+        ("a,10,/b,20,/Total sales,30,/Source: shop,,", "a/b/Source: shop"),
+        ("East,10,/East Total,10,/West,5,/West,7,/West Total,12,/Grand Total,22,", "East/West/West"),
+        ("Income,,/a,10,/b,20,/Total Income,30,/c,4,", "Income/a/b/c"),
+    ],
+)
+def test_a_row_in_doubt_is_an_event(rows: str, kept: str) -> None:
+    read = Read("k,v,w\n" + rows.replace("/", "\n") + "\n", "e.csv")
+    assert [event["k"] for event in read.events] == kept.split("/")

@@ -203,7 +203,7 @@ class CsvParser:
         found = read_table(whole, self._line, self._dialect, table.cells)
         if found is None or self._joins_rows(whole, found.numbers, found.next_line):
             return None
-        if not table.totals.takes(found.table, found.numbers):
+        if not table.totals.takes(found.table):
             return None
         self._line, self._open_row = found.next_line, found.rest
         self._rule_out(whole[: len(whole) - len(found.rest)])

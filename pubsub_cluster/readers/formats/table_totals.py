@@ -1,7 +1,8 @@
 """Finds the rows of totals and subtotals in a table, so that they are not matched as events.
 
 A label is not proof, because a firm may be named Total. A row therefore counts as a total only if it is
-labelled so, its numbers add up, and nothing else identifies it, as a time does a meter's reading.
+labelled so, all its numbers add up, and nothing else identifies it, as a time does a meter's reading. In
+doubt it stays: a lost event is worse than a total that is matched.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice, pairwise, zip_longest
 from typing import Any, TypeAlias
@@ -28,7 +29,8 @@ _WORD = (
     "|итого|всего|razem|[合小総]計|[合小总]计"
 )
 _LABEL = rf"(?i)^\W*({_WORD})([ :*(]|$)| ({_WORD}):? *$"  # also for pyarrow
-_find_label, _is_bare_label = re.compile(_LABEL).search, re.compile(rf"(?i)\W*({_WORD})\W*").fullmatch
+_label_word = re.compile(_LABEL)
+_is_subtotal = re.compile(r"(?i)sub|zwischen").search
 
 
 class Totals:
@@ -36,126 +38,103 @@ class Totals:
 
     def __init__(self, source: Source, columns: Sequence[Column]) -> None:
         self._source = source
-        self._is_active = "*" not in source.options.text_columns
-        self._columns = {column.idx: column for column in columns if column.idx < _COLUMNS_MAX}
-        self._width = max(self._columns, default=0) + 1
-        self._zero = self._sums = [0.0] * (self._width + 1)
+        is_active = "*" not in source.options.text_columns
+        self._columns = [column for column in columns if is_active and column.idx < _COLUMNS_MAX]
+        self._sums = self._summed([])
         self._starts: deque[_Sums] = deque(maxlen=_GROUPS_MAX)  # the sums at the last rows of totals
 
     def without_totals(self, rows: NumberedRows) -> NumberedRows:
         """Return the rows that are events."""
-        if not self._is_active:
+        if not self._columns:
             return rows
         firsts = {cell for _, cells in rows for cell in cells[:_LABEL_COLUMNS]}
-        labels = set(filter(_find_label, firsts))
+        labels = set(filter(_label_word.search, firsts))
         places = [i for i, (_, cells) in enumerate(rows) if labels and labels & {*cells[:_LABEL_COLUMNS]}]
         groups = [self._summed(rows[a + 1 : b]) for a, b in pairwise([-1, *places, len(rows)])]
-        dropped = {line for line, is_foot in self._sum_lines([rows[i] for i in places], groups) if is_foot}
-        return [row for row in rows if row[0] not in dropped] if dropped else rows
-
-    def takes(self, table: Any, lines: Sequence[int]) -> bool:
-        """Add the rows of an Arrow table, unless one of them is labelled and adds up."""
-        if not self._is_active:
-            return True
-        arrays = {idx: table[column.name] for idx, column in self._columns.items()}
-        before = self._sums
-        if places := sorted({i for idx in arrays if idx < _LABEL_COLUMNS for i in _labelled(arrays[idx])}):
-            cells = {idx: list(map(_cell, array.take(places).to_pylist())) for idx, array in arrays.items()}
-            rows = [
-                (lines[i], [cells[idx][at] if idx in cells else "" for idx in range(self._width)])
-                for at, i in enumerate(places)
-            ]
-            # Only the columns in which these rows have numbers can decide.
-            used = {idx: arrays[idx] for idx in arrays if any(self._amount(one, idx) for one in cells[idx])}
-            groups = [self._summed_arrays(used, a + 1, b) for a, b in pairwise([-1, *places, len(table)])]
-            if any(self._sum_lines(rows, groups)):
-                self._sums = before
-                return False
-        self._sums = _plus(before, self._summed_arrays(arrays, 0, len(table)))
-        return True
-
-    def _sum_lines(self, labelled: NumberedRows, groups: list[_Sums]) -> Iterator[tuple[int, bool]]:
-        """Add rows and groups. Instead of adding a sum, yield its line and whether it is only a total."""
-        below = [sum(each) for each in zip(*groups, strict=True)]
-        for (line, cells), (before, after) in zip(labelled, pairwise(groups), strict=True):
-            self._sums, below = _plus(self._sums, before), _plus(below, before, -1)
-            label_idx = next(at for at, cell in enumerate(cells) if _find_label(cell))
-            above = [_plus(self._sums, start, -1) for start in (self._zero, *self._starts)]
-            is_foot = False
-            if self._adds_up(cells, label_idx, [*above, after, below]):
-                is_foot = not any(self._identifies(cell, i, label_idx) for i, cell in enumerate(cells))
-                yield line, is_foot  # before the row is recorded, because `takes` stops here
+        dropped = set()
+        for i, (before, after) in zip(places, pairwise(groups), strict=True):
+            self._sums = _plus(self._sums, before)
+            line, cells = rows[i]
+            label = next(filter(labels.__contains__, cells))
+            # Further words name a group, as in "East Total", or the table's foot. Else they may be a firm's.
+            words = _further_words(label)
+            is_group = words in firsts if words else _is_subtotal(label)
+            may_be_total = not words or is_group or (i == places[-1] and not any(after[:-1]))
+            amounts = self._amounts(dict(enumerate(cells)))
+            rows_min = 1 if is_group or self._starts else 2  # to repeat one other row is weak evidence
+            if may_be_total and self._adds_up(amounts, after, rows_min):
+                dropped.add(line)
                 self._starts.append(self._sums)
-            else:
-                self._sums = _plus(self._sums, self._summed([(line, cells)]))
-            if is_foot:
                 text = f"rows of totals were skipped, the first on line {line}. --text '*' keeps them."
                 self._source.note(text, "totals")
-            elif _is_bare_label(label := cells[label_idx]):
+                continue
+            if amounts or words:  # a measured total, such as a meter's, is no part of the sum in the foot
+                self._sums = _plus(self._sums, self._summed([rows[i]]))
+            if not words:
                 text = f"line {line} has {label!r} but is not just the sum of other rows, so it is an event."
                 self._source.note(text, "no totals")
         self._sums = _plus(self._sums, groups[-1])
+        return [row for row in rows if row[0] not in dropped] if dropped else rows
 
-    def _identifies(self, cell: str, idx: int, label_idx: int) -> bool:
-        """A total has only its label, and numbers after it."""
-        is_filled = idx in self._columns and cell.strip() not in MISSING and not _find_label(cell)
-        return is_filled and (idx < label_idx or self._amount(cell, idx) is None)
-
-    def _summed_arrays(self, arrays: dict[int, Any], start: int, stop: int) -> _Sums:
-        import pyarrow as pa
+    def takes(self, table: Any) -> bool:
+        """Add the rows of an Arrow table, unless one of them may be a total."""
         import pyarrow.compute as pc
 
-        sums = [*self._zero[:-1], stop - start]
-        for idx, whole in arrays.items():
-            array = whole[start:stop]
-            if pa.types.is_integer(array.type) or pa.types.is_floating(array.type):
-                sums[idx] = pc.sum(array).as_py() or 0
-            elif pa.types.is_string(array.type):
-                array = array.drop_null()
-                if self._has_amounts(array[:_SAMPLE_CELLS].to_pylist(), idx):
-                    sums[idx] = self._sum(array.to_pylist(), idx)
-        return sums
+        arrays = {column.idx: table[column.name] for column in self._columns}
+        for label_idx in arrays.keys() & range(_LABEL_COLUMNS):
+            for i in _labelled(arrays[label_idx]):
+                values = {idx: array[i].as_py() for idx, array in arrays.items()}
+                cells = {idx: str(value) for idx, value in values.items() if value is not None}
+                if not _further_words(cells[label_idx]) or self._amounts(cells):
+                    return False
+        sums = [pc.sum(one).as_py() or 0 if one.type in ("int64", "double") else 0 for one in arrays.values()]
+        self._sums = _plus(self._sums, [*sums, len(table)])
+        return True
 
-    def _adds_up(self, cells: list[str], label_idx: int, candidates: list[_Sums]) -> bool:
-        own = {i: self._amount(cells[i], i) for i in range(label_idx + 1, min(len(cells), self._width))}
-        amounts = {i: amount for i, amount in own.items() if amount}
-        # That a row repeats one other row is weak evidence.
-        is_sure = self._starts or re.search(r"(?i)(\w |sub-?)total\W*$|zwischen", cells[label_idx])
-        for sums in candidates:
-            if sums[-1] >= (1 if is_sure else 2):
-                # Others may be averages. Small counts and ranks add up by chance: 1, 2, 3.
-                equal = [amount for i, amount in amounts.items() if _is_close(amount, sums[i])]
-                if 2 * len(equal) > len(amounts) or (sums[-1] > 1 and any(abs(n) >= 10 for n in equal)):
-                    return True
+    def _amounts(self, cells: dict[int, str]) -> dict[int, float]:
+        """Return the numbers after a row's label; none if it has anything else, which identifies it."""
+        amounts = {}
+        label_idx = min((idx for idx in cells if _label_word.search(cells[idx])), default=_COLUMNS_MAX)
+        for at, column in enumerate(self._columns):
+            if (cell := cells.get(column.idx, "")).strip() not in MISSING and not _label_word.search(cell):
+                if column.idx < label_idx or (amount := _amount(cell, column)) is None:
+                    return {}
+                amounts[at] = amount
+        return amounts
+
+    def _adds_up(self, amounts: dict[int, float], after: _Sums, rows_min: int) -> bool:
+        """Return whether the amounts sum up the rows above, those since an earlier total, or those below."""
+        for sums in (self._sums, *(_plus(self._sums, start, -1) for start in self._starts), after):
+            others = [at for at, amount in amounts.items() if not _is_close(amount, sums[at])]
+            has_sum = sums[-1] >= rows_min and any(amounts[at] for at in amounts.keys() - others)
+            if has_sum and all(_is_close(amounts[at], sums[at] / sums[-1]) for at in others):  # averages
+                return True
         return False
 
     def _summed(self, rows: NumberedRows) -> _Sums:
-        sums = [*self._zero[:-1], len(rows)]
-        for i, column in enumerate(islice(zip_longest(*(cells for _, cells in rows)), self._width)):
-            if self._has_amounts(cells := list(filter(None, column)), i):
-                sums[i] = self._sum(cells, i)
-        return sums
+        by_idx = dict(enumerate(islice(zip_longest(*(cells for _, cells in rows)), _COLUMNS_MAX)))
+        return [*(_sum(list(filter(None, by_idx.get(one.idx, ()))), one) for one in self._columns), len(rows)]
 
-    def _has_amounts(self, cells: list[str], idx: int) -> bool:
-        """Codes with a leading zero are not added up."""
-        sample = cells[:_SAMPLE_CELLS]
-        is_code = any(cell[0] == "0" and cell[1:2].isdecimal() for cell in sample)
-        return not is_code and any(self._amount(cell, idx) is not None for cell in sample)
 
-    def _sum(self, cells: list[str], idx: int) -> float:
-        with suppress(ValueError):
-            if self._columns[idx].decimal != "," and math.isfinite(total := sum(map(float, cells))):
-                return total
-        return sum((self._amount(cell, idx) or 0) * count for cell, count in Counter(cells).items())
+def _further_words(label: str) -> str:
+    return _label_word.sub("", label).strip(" :*()")
 
-    def _amount(self, cell: str, idx: int) -> float | None:
-        """Return a cell's number, whatever currency it has."""
-        if idx not in self._columns:
-            return None
-        if (stored := getattr(cell, "number", None)) is not None:
-            return float(stored)
-        marks = marks_of(numeral := split_amount(cell.strip())[0])
-        return parse_number(numeral, marks if len(marks) == 1 else self._columns[idx].decimal or ".")
+
+def _sum(cells: list[str], column: Column) -> float:
+    if all(_amount(cell, column) is None for cell in cells[:_SAMPLE_CELLS]):
+        return 0
+    with suppress(ValueError):
+        if column.decimal != "," and math.isfinite(total := sum(map(float, cells))):
+            return total
+    return sum((_amount(cell, column) or 0) * count for cell, count in Counter(cells).items())
+
+
+def _amount(cell: str, column: Column) -> float | None:
+    """Return a cell's number, whatever currency it has."""
+    if type(cell) is NumberCell:
+        return cell.number
+    marks = marks_of(numeral := split_amount(cell.strip())[0])
+    return parse_number(numeral, marks if len(marks) == 1 else column.decimal or ".")
 
 
 def _labelled(column: Any) -> list[int]:
@@ -168,18 +147,8 @@ def _labelled(column: Any) -> list[int]:
     text = pa.scalar(b"".join(chunk.buffers()[2] or b"" for chunk in chunks))
     if not pc.match_substring_regex(text.cast(pa.string(), safe=False), f"(?i){_WORD}").as_py():
         return []
-    found = pc.indices_nonzero(pc.match_substring_regex(column, _LABEL)).to_pylist()
-    return [
-        i for i in found if _find_label(column[i].as_py())
-    ]  # for pyarrow, an accented letter is no letter
-
-
-def _cell(value: Any) -> str:
-    if type(value) not in (int, float):
-        return value if isinstance(value, str) else ""
-    cell = NumberCell(value)
-    cell.number = value
-    return cell
+    found: list[int] = pc.indices_nonzero(pc.match_substring_regex(column, _LABEL)).to_pylist()
+    return found
 
 
 def _plus(first: _Sums, second: _Sums, sign: int = 1) -> _Sums:
