@@ -326,9 +326,12 @@ def test_yaml_drops_no_negation(text: str) -> None:
 
 
 def test_an_exponent_that_yaml_1_1_takes_as_text_is_noted() -> None:
-    items, _, [first, second] = read("4e4: [12e3, '1e2', 1.5e+3, !!float 2e1, 1.5e3]", dialect="eventbridge")
+    items, _, [first, second] = read(
+        "4e4: [12e3,\n '1e2', 1.5e+3, !!float 2e1,\n 1.5e3]", dialect="eventbridge"
+    )
     assert pattern_of(items[1]) == {"4e4": [12000.0, "1e2", 1500.0, 20.0, 1500.0]}
-    assert "line 1: 12e3 was read as the number 12000.0" in first and "1.5e3" in second
+    assert "line 1: a value like 1e3 was read as a number" in first and "line 3" in second
+    assert "12e3" not in first  # it may be a secret
 
 
 def test_only_the_current_templates_of_a_cloud_assembly_are_read(tmp_path: Path) -> None:

@@ -3,7 +3,7 @@
 Values are built from the parser's events. PyYAML's own loaders follow YAML 1.1, where ``NO`` is false and
 ``012`` is 10, keep the last of duplicate keys, and have no limit on depth or on what aliases expand to.
 
-Errors quote no value, alias or tag, because it may be a webhook's header value.
+Errors and notes quote no value, alias or tag, because it may be a webhook's header value.
 """
 
 from __future__ import annotations
@@ -81,7 +81,6 @@ class _Builder:
         self._anchors: dict[str, tuple[Any, int, str | None]] = {}  # value, size and tag
         self._size = self._size_max = 0
         self._tag: str | None = None
-        self._is_in_webhook = False
 
     def records(self) -> Iterator[tuple[int, Any, str | None]]:
         for event in self._events:
@@ -113,12 +112,11 @@ class _Builder:
         if isinstance(event, yaml.ScalarEvent):
             self._grow(event, _VALUE_SIZE + len(event.value))
             value = _scalar(event)
-            is_float = type(value) is float and event.tag is None
-            if is_float and not self._is_in_webhook and _TEXT_IN_YAML_1_1.fullmatch(event.value):
+            if type(value) is float and event.tag is None and _TEXT_IN_YAML_1_1.fullmatch(event.value):
                 assert event.start_mark is not None
                 self._on_note(
-                    f"line {event.start_mark.line + 1}: {event.value} was read as the number {value!r}, but "
-                    f"YAML 1.1 and PyYAML take it as text. Quote it, or write !!float {event.value}."
+                    f"line {event.start_mark.line + 1}: a value like 1e3 was read as a number, but YAML 1.1 "
+                    "and PyYAML take it as text. Quote it, or write !!float before it."
                 )
         elif isinstance(event, yaml.SequenceStartEvent):
             self._grow(event, _VALUE_SIZE)
@@ -144,10 +142,7 @@ class _Builder:
             self._grow(key, _VALUE_SIZE + len(key.value))
             if key.anchor is not None or key.tag is not None:
                 self._value(key, depth)
-            outer = self._is_in_webhook
-            self._is_in_webhook = outer or key.value == "webhook"
             value = self._value(next(self._events), depth)
-            self._is_in_webhook = outer
             if key.value == "<<" and not key.style:
                 for other in value if isinstance(value, list) else [value]:
                     if not isinstance(other, dict):
