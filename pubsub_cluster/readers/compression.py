@@ -30,7 +30,7 @@ COMPRESSIONS = {"gzip": rb"\x1f\x8b", ZSTD: rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\
 _PIECE_BYTES = 256 << 10
 _SLICE_BYTES = 16 << 10  # small, because the rest of a slice is copied at the end of each member
 _PADDING = b"\0 \t\r\n"
-_DECOMPRESSORS = {"bz2": "BZ2Decompressor", "lzma": "LZMADecompressor", "zstd": "ZstdDecompressor"}
+_DECOMPRESSORS = {"bz2": "BZ2Decompressor", "lzma": "LZMADecompressor", ZSTD: "ZstdDecompressor"}
 
 
 def decompressed(chunks: Iterable[bytes], module: str, on_member: Callable[[], None]) -> Iterator[bytes]:
@@ -57,16 +57,12 @@ def decompressed(chunks: Iterable[bytes], module: str, on_member: Callable[[], N
 def _decompressor_factory(module: str) -> Callable[[], Any]:
     if module == "gzip":  # the gzip module would parse headers and padding in Python, byte by byte
         return partial(zlib.decompressobj, zlib.MAX_WBITS | 16)
-    factory: Callable[..., Any] = getattr(importlib.import_module(module), _DECOMPRESSORS[_short(module)])
+    factory: Callable[..., Any] = getattr(importlib.import_module(module), _DECOMPRESSORS[module])
     return partial(factory, memlimit=LZMA_MEMORY_BYTES_MAX) if module == "lzma" else factory
 
 
 def _slices(chunks: Iterable[bytes]) -> Iterator[bytes]:
     return (chunk[at : at + _SLICE_BYTES] for chunk in chunks for at in range(0, len(chunk), _SLICE_BYTES))
-
-
-def _short(module: str) -> str:
-    return module.rpartition(".")[2]
 
 
 class Allowance:
@@ -109,7 +105,7 @@ class Allowance:
             raise
         except Exception as error:  # each decompressor has its own classes
             raise EventError(
-                f"the {_short(module)} data is damaged",
+                f"the {module.rpartition('.')[2]} data is damaged",
                 seen=str(error),
                 remedy="Send it whole and as binary: with curl, --data-binary instead of -d.",
             ) from None

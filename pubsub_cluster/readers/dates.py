@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
+from functools import lru_cache
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.date_formats import DATE_LENGTH_MAX, date_advice, parse_date
@@ -35,19 +36,16 @@ class DateReader:
     """Reads dates in the first of `formats` that fits. `has_fit` says whether any value did."""
 
     def __init__(self, formats: Sequence[str]) -> None:
-        self.formats = formats
+        self.formats = tuple(formats)
         self.has_fit = False
-        self._known: dict[str, str | None] = {}
 
     def iso(self, text: str) -> str | None:
         """Return a date like 2026-01-31, with the time if its format has one; None for other text."""
         if not self.formats or len(text) > DATE_LENGTH_MAX or not _DIGIT.search(text):
             return None
-        if text not in self._known:
-            if len(self._known) >= CACHED_MAX:
-                self._known.clear()
-            self._known[text] = self._parsed(text.strip())
-        return self._known[text]
+        date = _parsed(text.strip(), self.formats)
+        self.has_fit |= date is not None
+        return date
 
     def remedy(self, texts: Iterable[str]) -> str:
         """Return what to do about dates that were not converted."""
@@ -63,11 +61,12 @@ class DateReader:
             return None
         return f"the date format {' or '.join(self.formats)} fits no value. It must describe the whole value."
 
-    def _parsed(self, text: str) -> str | None:
-        for date_format in self.formats:
-            if (parsed := parse_date(text, date_format)) is not None:
-                self.has_fit = True
-                if "%Z" in date_format and parsed.tzinfo is None and re.search("GMT|UTC", text):
-                    parsed = parsed.replace(tzinfo=UTC)  # `strptime` drops a zone's name
-                return iso_text(parsed if re.search("%[HIXc]", date_format) else parsed.date())
-        return None
+
+@lru_cache(maxsize=CACHED_MAX)
+def _parsed(text: str, formats: tuple[str, ...]) -> str | None:
+    for date_format in formats:
+        if (parsed := parse_date(text, date_format)) is not None:
+            if "%Z" in date_format and parsed.tzinfo is None and re.search("GMT|UTC", text):
+                parsed = parsed.replace(tzinfo=UTC)  # `strptime` drops a zone's name
+            return iso_text(parsed if re.search("%[HIXc]", date_format) else parsed.date())
+    return None

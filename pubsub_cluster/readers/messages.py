@@ -160,7 +160,7 @@ def _split(text: bytes) -> Iterator[Entry]:
     is_array = text.startswith(b"[")
     if not is_array and _is_one_value(text):
         yield Entry(text)
-    elif is_array or is_documents(text[: max(SAMPLE_SIZE_BYTES, _line_end(text))]):
+    elif is_array or is_documents(text[: max(SAMPLE_SIZE_BYTES, len(text.partition(b"\n")[0]))]):
         yield from _values(text, is_array)
     else:
         yield from _lines(text)
@@ -191,11 +191,6 @@ def _values(text: bytes, is_array: bool) -> Iterator[Entry]:
             return
         refusal = EventError("the rest of the message is not valid JSON", seen=reason, remedy=error.remedy)
         yield Entry(rest, refusal)
-
-
-def _line_end(text: bytes) -> int:
-    end = text.find(b"\n")
-    return len(text) if end < 0 else end
 
 
 def _is_one_value(text: bytes) -> bool:

@@ -54,11 +54,9 @@ def read_parquet(source: Source) -> Iterator[Block]:
         batches = opened.iter_batches(_rows_per_table(row_bytes), use_threads=False)
         if zoned := int96_types(opened):
             schema = arrow.schema([(one.name, zoned.get(one.name, one.type)) for one in opened.schema_arrow])
-            tables = (arrow.Table.from_batches([batch]).cast(schema) for batch in batches)
-            batches = (batch for table in tables for batch in table.to_batches())
-        yield from _blocks(
-            source, batches, PandasIndex(opened.schema_arrow, lambda: opened.metadata.num_rows)
-        )
+            batches = (batch.cast(schema) for batch in batches)
+        index = PandasIndex(opened.schema_arrow, lambda: opened.metadata.num_rows)
+        yield from _blocks(source, batches, index)
 
 
 def read_arrow(source: Source, validates: bool = False) -> Iterator[Block]:

@@ -76,11 +76,9 @@ def cell_text(kind: str, value: str, shape: NumberFormat, counts_from_1904: bool
     """Return a cell's text. Raises `ValueError` for damage, and `OverflowError` for NaN or no date."""
     if kind == "n":
         number = int(value) if value.lstrip("-").isdecimal() else float(value)
-        if shape.sections:
-            fitting = (
-                is_percent for test, bound, is_percent in shape.sections if _TESTS[test](number, bound)
-            )
-            shape = shape._replace(is_percent=next(fitting, shape.is_percent))
+        for test, bound, is_percent in reversed(shape.sections):  # the first that fits decides
+            if _TESTS[test](number, bound):
+                shape = shape._replace(is_percent=is_percent)
         if not math.isfinite(number := number * 100 if shape.is_percent else number):
             raise OverflowError(value)
         return _serial_date(number, shape, counts_from_1904) if shape.is_date else _number(number, shape)

@@ -30,12 +30,11 @@ _OWN_FILES = {
     r"validation-report\.json": _VERSION,
     r"(synth|read\.[\d.]+)\.lock": rb"\d*\s*\Z",
 }
-_OWN_NAME = re.compile("|".join(_OWN_FILES))
 
 
 def is_own_file(source: Source) -> bool:
     """Return whether a file is one of those in which the CDK describes an assembly."""
-    return _OWN_NAME.fullmatch(source.name) is not None and any(
+    return any(
         re.fullmatch(name, source.name) and re.match(start, source.head) for name, start in _OWN_FILES.items()
     )
 
