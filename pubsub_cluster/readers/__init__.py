@@ -9,10 +9,10 @@ into `Block` objects; `register_format` adds a format. `subscriptions` reads rul
 """
 
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, parse_line
-from pubsub_cluster.readers.formats import Format, register_format
+from pubsub_cluster.readers.formats.registry import register_format
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Reader, read_batches, read_events
-from pubsub_cluster.readers.source import Source
+from pubsub_cluster.readers.source import Format, Source
 from pubsub_cluster.readers.subscriptions import SubscriptionReader, read_subscriptions
 
 __all__ = [

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers.csv_quotes import Splitter, csv
+from pubsub_cluster.readers.options import ReadOptions
 
 SAMPLE_SIZE_BYTES = 1 << 18
 SAMPLE_ROWS = 200
@@ -38,6 +39,8 @@ class CsvDialect:
         The first line of the header and the line after it, from 1.
     columns : tuple of str
         Trimmed names; empty for an unnamed column.
+    titles : list of str
+        The cells above the header.
     sample : list of list of str
         The trimmed cells of the first rows below the header.
     is_padded : bool
@@ -54,6 +57,7 @@ class CsvDialect:
     header_line: int
     data_line: int
     columns: tuple[str, ...]
+    titles: list[str]
     sample: list[list[str]]
     is_padded: bool
     is_regular: bool
@@ -70,14 +74,8 @@ class Row(NamedTuple):
     cells: list[str]
 
 
-def detect_dialect(
-    sample: bytes,
-    *,
-    quotes: str | None = None,
-    separator: str | None = None,
-    header_line: int | None = None,
-) -> CsvDialect:
-    """Detect the dialect from the first `SAMPLE_SIZE_BYTES` of UTF-8; other arguments override detection.
+def detect_dialect(sample: bytes, options: ReadOptions) -> CsvDialect:
+    """Detect the dialect from the first `SAMPLE_SIZE_BYTES` of UTF-8, as far as the options leave it open.
 
     Raises
     ------
@@ -87,12 +85,13 @@ def detect_dialect(
     text = sample.decode(errors="replace")
     if len(sample) >= SAMPLE_SIZE_BYTES:
         text = text[: text.rfind("\n") + 1] or text
+    separator, header_line = options.separator, options.header_line
     first_line = header_line or 1
     if hint := _EXCEL_HINT.match(text):
         separator, first_line = separator or hint[1], max(first_line, 2)
     lines = io.StringIO(text, newline="").readlines()
     candidates = separator or [each for each in SEPARATORS if each in text] or ","
-    tables = {each: _rows(lines, Splitter(each, 0, True, quotes), first_line) for each in candidates}
+    tables = {each: _rows(lines, Splitter(each, 0, True, options.quotes), first_line) for each in candidates}
     separator = _best_separator(tables, has_header_first=header_line is not None)
     rows = tables[separator]
     if not rows:
@@ -114,6 +113,7 @@ def dialect_of_rows(rows: list[Row], separator: str, has_header_first: bool) -> 
         header.line,
         (units or header).next_line,
         tuple(map(str, header.cells)),
+        [cell for row in rows[:header_idx] for cell in row.cells if cell],
         [row.cells for row in body],
         is_padded=False,
         is_regular=width > 1 and regular_count >= int(REGULAR_SHARE_MIN * len(body) + 0.5),

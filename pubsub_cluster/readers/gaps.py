@@ -7,13 +7,11 @@ Each sign therefore gives an `Incomplete` note, which stops it.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS
-from pubsub_cluster.readers.source import Source
 
-_EDGE_BYTES = 1 << 16
 _NEXT_PAGE = re.compile(r"(@odata\.)?next_?(page_?)?(token|marker|cursor|link)?", re.IGNORECASE)
 # Text after a carriage return, another of Unicode's line ends, or a zero byte, in UTF-8.
 _RUNS_ON = re.compile(rb"(?:\r|\v|\f|\xc2\x85|\xe2\x80[\xa8\xa9])[ \t]*+\S|\0").search
@@ -50,20 +48,9 @@ def page_gap(name: str, value: object) -> Incomplete | None:
     return None
 
 
-def watch_last_row(source: Source, chunks: Iterator[bytes], separator: str, width: int) -> Iterator[bytes]:
-    """Pass on a table, and note if it ends in the middle of a row."""
-    tail = b""
-    for chunk in chunks:
-        tail = (tail + chunk[-_EDGE_BYTES:])[-_EDGE_BYTES:]
-        yield chunk
-    _, has_start, last = tail.rpartition(b"\n")
-    # After an odd number of quotes, the row began on an earlier line.
-    if has_start and last.strip() and last.count(b'"') % 2 == 0:
-        cell_count = re.sub(rb'"[^"]*"', b"", last).count(separator.encode()) + 1
-        if cell_count < width:
-            source.note(
-                Incomplete(
-                    f"the last row has {cell_count} of {width} fields and no line end, so the file seems to "
-                    "be cut off. If it is whole, add a line end."
-                )
-            )
+def last_row_gap(cell_count: int, width: int) -> Incomplete:
+    """Return the note for a table that ends in the middle of a row."""
+    return Incomplete(
+        f"the last row has {cell_count} of {width} fields and no line end, so the file seems to be cut off. "
+        "If it is whole, add a line end."
+    )

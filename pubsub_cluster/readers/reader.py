@@ -32,16 +32,9 @@ from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.envelopes.dumps import is_log_table, opened_log_table
 from pubsub_cluster.readers.envelopes.files import detect_envelope, opened_blocks
 from pubsub_cluster.readers.fields import SAMPLE_EVENTS, FieldReader
-from pubsub_cluster.readers.formats.registry import (
-    CSV,
-    XLSX,
-    Format,
-    choose_format,
-    event_text_format,
-    format_named,
-)
+from pubsub_cluster.readers.formats.registry import CSV, XLSX, choose_format, event_text_format, format_named
 from pubsub_cluster.readers.options import ReadOptions
-from pubsub_cluster.readers.source import Source
+from pubsub_cluster.readers.source import Format, Source
 
 Inputs: TypeAlias = Input | Iterable[Input]
 

@@ -11,7 +11,7 @@ import codecs
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -52,6 +52,8 @@ class Source:
         The names in a table's header. Events leave out their empty cells.
     holds_rules : bool
         A part that may be missing is then an error, because `apply` would remove or reset it.
+    lacks_line_end : bool
+        `whole_lines` has reached a last line without a line end.
     head : bytes
         The first 256 KiB; from a pipe, at least one line.
     stream : Stream
@@ -75,7 +77,7 @@ class Source:
         self.is_live = is_live
         self._encoding = "utf-8"
         self.columns: Sequence[str] = ()
-        self.holds_rules = False
+        self.holds_rules = self.lacks_line_end = False
         self.stream = stream
         self._on_bad, self._on_note = on_bad, on_note
         self._noted: set[str] = set()
@@ -131,6 +133,8 @@ class Source:
         rest: list[bytes] = []
         rest_bytes = 0
         for chunk in self.stream.chunks():
+            if self.stream.has_ended and not chunk.endswith(b"\n"):  # a small file stays in one run
+                chunk, self.lacks_line_end = chunk + b"\n", True
             first, last = chunk.find(b"\n"), chunk.rfind(b"\n")
             was_too_long = rest_bytes > LINE_SIZE_BYTES_MAX
             rest_bytes += first if first >= 0 else len(chunk)
@@ -147,6 +151,7 @@ class Source:
             if last >= 0:
                 rest, rest_bytes = [chunk[last + 1 :]], len(chunk) - last - 1
         if any(rest):
+            self.lacks_line_end = True
             yield b"".join(rest)
 
     def line_blocks(self, checks_bytes: bool = True) -> Iterator[Block]:
@@ -171,28 +176,28 @@ class Source:
             number += len(lines)
 
     def blocks(
-        self, records: Iterable[tuple[int, Mapping[str, Any] | bytes]], has_line_numbers: bool = True
+        self, records: Iterable[tuple[int, Mapping[str, Any] | bytes | None]], has_line_numbers: bool = True
     ) -> Iterator[Block]:
         """Group numbered records, dictionaries or JSON, into blocks.
 
-        To follow a pipe without delay, call this once for each of `line_blocks`, as `parsed_lines` does.
+        To follow a pipe without delay, give None as a record before each read: it ends the block.
         """
         numbers, lines, size_bytes = list[int](), list[bytes](), 0
-        failure = None
         try:
             for number, record in records:
-                numbers.append(number)
-                lines.append(record if isinstance(record, bytes) else encode_record(record))
-                size_bytes += len(lines[-1])
-                if size_bytes >= CHUNK_SIZE_BYTES:
+                if record is not None:
+                    numbers.append(number)
+                    lines.append(record if isinstance(record, bytes) else encode_record(record))
+                    size_bytes += len(lines[-1])
+                if size_bytes >= CHUNK_SIZE_BYTES or (lines and record is None):
                     yield self.block(numbers, lines, has_line_numbers)
                     numbers, lines, size_bytes = [], [], 0
-        except EventError as error:
-            failure = error
+        except EventError:
+            if lines:
+                yield self.block(numbers, lines, has_line_numbers)
+            raise
         if lines:
             yield self.block(numbers, lines, has_line_numbers)
-        if failure is not None:
-            raise failure
 
     def parsed_lines(self, parse: Parse, checks_bytes: bool = True) -> Iterator[Block]:
         """Read a format with one event per line. Without `checks_bytes`, `parse` gets invalid ones too."""
@@ -222,15 +227,35 @@ class Source:
 
     def note(self, text: str, topic: str | None = None) -> None:
         """Tell the user how the file was read, once per `topic` or text."""
-        if isinstance(text, Incomplete):  # it becomes an error, so the limit does not hold
-            self._on_note(Note(self.path, text))
-        elif (topic or text) not in self._noted and len(self._noted) <= NOTES_PER_FILE_MAX:
+        is_gap = isinstance(text, Incomplete)  # it becomes an error, so the limit does not hold
+        if (topic or text) not in self._noted and (is_gap or len(self._noted) <= NOTES_PER_FILE_MAX):
             self._noted.add(topic or text)
-            is_shown = len(self._noted) <= NOTES_PER_FILE_MAX
+            is_shown = is_gap or len(self._noted) <= NOTES_PER_FILE_MAX
             self._on_note(Note(self.path, text if is_shown else "further notes are not shown."))
 
     def _is_enough(self, data: bytes) -> bool:
         return len(data) >= SAMPLE_SIZE_BYTES or (self.is_live and _WHOLE_LINE.match(data) is not None)
+
+
+class Format(NamedTuple):
+    """A file format.
+
+    Attributes
+    ----------
+    name : str
+        For ``--input-format`` and `Block.format`.
+    detect : callable
+        Takes `Source.head` and returns whether the file has this format.
+    read : callable
+        Takes a `Source` and yields blocks, usually from `Source.blocks`.
+    is_binary : bool
+        The content is not converted to UTF-8 first.
+    """
+
+    name: str
+    detect: Callable[[bytes], bool]
+    read: Callable[[Source], Iterable[Block]]
+    is_binary: bool = False
 
 
 def too_long(what: str, remedy: str = "Make the event smaller.") -> EventError:

@@ -34,6 +34,7 @@ class Stream(io.RawIOBase):
         self._buffer = b""
         self._offset = 0
         self._error: EventError | None = None
+        self.has_ended = False  # only what `head` has read is left
 
     def head(self, is_enough: Callable[[bytes], bool]) -> bytes:
         """Return the first bytes without consuming them, reading until `is_enough` or the end."""
@@ -81,7 +82,8 @@ class Stream(io.RawIOBase):
     def _next(self) -> bytes:
         if self._error is not None:
             raise self._error
-        return next(self._chunks, b"")
+        self.has_ended = not (chunk := next(self._chunks, b""))
+        return chunk
 
 
 def is_pipe(file: IO[bytes]) -> bool:
@@ -104,7 +106,8 @@ def read_chunks(file: Any, is_live: bool = False) -> Iterator[bytes]:
                 deadline = time.monotonic() + WAIT_S
             parts.append(data)
             size_bytes += len(data)
-            if size_bytes >= CHUNK_SIZE_BYTES or (is_live and not _has_more(file, deadline)):
+            wait_s = max(deadline - time.monotonic(), 0.0)
+            if size_bytes >= CHUNK_SIZE_BYTES or (is_live and not becomes_readable(file, wait_s)):
                 yield b"".join(parts)
                 parts, size_bytes = [], 0
     except Exception as error:  # each decompressor has its own classes
@@ -123,7 +126,3 @@ def unreadable(error: Exception) -> PubSubError:
         f"the file cannot be read: {reason}",
         remedy="Check the path." if is_unopened else "Lines read before the error were processed.",
     )
-
-
-def _has_more(file: IO[bytes], deadline: float) -> bool:
-    return becomes_readable(file, max(deadline - time.monotonic(), 0.0))

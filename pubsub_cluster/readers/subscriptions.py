@@ -13,7 +13,7 @@ import re
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, TypeAlias
 
@@ -28,7 +28,7 @@ from pubsub_cluster.readers.columns import column_key
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
 from pubsub_cluster.readers.encodings import invalid_line, is_unmarked_utf16
 from pubsub_cluster.readers.formats.columnar import read_arrow
-from pubsub_cluster.readers.formats.registry import XLSX, Format
+from pubsub_cluster.readers.formats.registry import XLSX
 from pubsub_cluster.readers.gaps import comment_gap
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Inputs, Reader
@@ -55,7 +55,7 @@ from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.queue_column import queue_of_cell
 from pubsub_cluster.readers.rules.standby import without_disabled_copies
 from pubsub_cluster.readers.rules.validity import advise_format, bound_of_cell, with_iso_bounds
-from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
+from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Format, Source, encode_record
 
 Entry: TypeAlias = tuple[Block, int, dict[str, Any]]
 OnQueue: TypeAlias = Callable[[Block, int, str, dict[str, Any]], None]
@@ -198,12 +198,7 @@ class SubscriptionReader(Reader):
             if self._on_queue is not None:
                 self._on_queue(block, number, name, settings)
 
-        def on_options() -> None:
-            if block.path not in noted:
-                noted.add(block.path)
-                self._note(block.path, _SEARCH_OPTIONS_NOTE)
-
-        noted: set[str] = set()
+        note_once = cache(self._note)
         on_queue = None if self._on_queue is None else declare
         documents: list[dict[str, Any]] = []
         on_collection = documents.append
@@ -211,15 +206,14 @@ class SubscriptionReader(Reader):
         for block in self.blocks():
             self._report_gaps()
             is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
+            on_options = partial(note_once, block.path, _SEARCH_OPTIONS_NOTE)
             shift, is_workbook = shifts.get(block.path, 0), block.format == XLSX.name
             for number, line in zip(block.numbers, block.lines, strict=True):
                 number += shift
                 try:
                     record = _row_item(line, self._dialect, is_workbook, on_options) if is_table else line
-                    if self._dates.formats:
-                        record = with_iso_bounds(record, self._dates)
                     item = read_item(
-                        record,
+                        with_iso_bounds(record, self._dates),
                         owner,
                         as_it_is,
                         self._dialect,

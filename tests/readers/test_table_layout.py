@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import read_subscriptions
-from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.readers import Reader, ReadOptions, source, streams
 from pubsub_cluster.readers.formats import csv_rows
 from tests.readers.reading import Read
@@ -250,3 +250,15 @@ def test_an_index_may_hold_the_label() -> None:
 def test_a_row_in_doubt_is_an_event(rows: str, kept: str) -> None:
     read = Read("k,v,w\n" + rows.replace("/", "\n") + "\n", "e.csv")
     assert [event["k"] for event in read.events] == kept.split("/")
+
+
+@pytest.mark.parametrize("size", [64, 1 << 20])
+def test_a_cut_last_rule_is_noticed_in_a_row_of_several_lines(
+    size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(source, "SAMPLE_SIZE_BYTES", size)
+    monkeypatch.setattr(streams, "CHUNK_SIZE_BYTES", size)
+    text = "id,expr,team\n" + "a,p > 1,ops\n" * 20 + 'b,"p > 1 AND\nq > 2"'
+    with pytest.raises(CallerError, match="2 of 3 fields and no line end"):
+        rules(text)
+    assert len(rules(f"{text},ops")) == 21

@@ -273,9 +273,12 @@ def test_a_merged_cell_holds_for_each_of_its_rows() -> None:
     rows: list[list[Any]] = [["id", "expr", "enabled"], ["a", "p > 1", False], ["b", "p > 2"], ["c", "p > 3"]]
     items = read_subscriptions(io.BytesIO(merged(rows, "C2:C3")))
     assert [item.get("enabled", True) for item in items] == [False, False, True]
-    rows = [["item", "fee"], ["a", 20], ["b"], ["c", 30], [], ["Total", 50]]
+    rows = [["item", "fee"], ["a", 20], ["b"], ["c", 30], [], ["Total", 70]]
     read = Read(merged(rows, "B2:B3", "A4:A5", "B4:B5"))
     assert [(event["item"], event["fee"]) for event in read.events] == [("a", 20), ("b", 20), ("c", 30)]
+    rows[-1] = ["Total", 50]  # the events do not add up to it
+    read = Read(merged(rows, "B2:B3"))
+    assert read.events[-1] == {"item": "Total", "fee": 50} and "line 6 has 'Total'" in read.notes
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])

@@ -4,7 +4,3 @@ Each format is a function that recognises a file's first bytes and a function th
 reader can treat all formats alike. Start with `registry`, which chooses the format of a file. `json_text` has
 the simplest format.
 """
-
-from pubsub_cluster.readers.formats.registry import Format, register_format
-
-__all__ = ["Format", "register_format"]

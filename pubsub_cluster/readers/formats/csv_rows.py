@@ -10,7 +10,6 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from importlib.util import find_spec
 from itertools import pairwise
 from typing import TYPE_CHECKING
@@ -22,6 +21,8 @@ from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES, CsvDialect, de
 from pubsub_cluster.readers.csv_quotes import OPEN, Parsed, Splitter
 from pubsub_cluster.readers.encodings import invalid_line
 from pubsub_cluster.readers.formats.table_rows import TableRows, check_header
+from pubsub_cluster.readers.gaps import last_row_gap
+from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
 
 if TYPE_CHECKING:
@@ -37,7 +38,7 @@ _QUOTES_REMEDY = "Correct the quotes, or name their style with --quotes double, 
 def is_table(head: bytes) -> bool:
     """Return whether the text has a header and rows of the same width."""
     try:
-        dialect = detect_dialect(head)
+        dialect = detect_dialect(head, ReadOptions())
     except EventError:
         return False
     # Prose and log lines have commas too, but column names are short and have no time of day.
@@ -48,18 +49,11 @@ def is_table(head: bytes) -> bool:
 
 def dialect_of(source: Source) -> CsvDialect:
     """Return the dialect of a decoded source, as far as its options leave it open."""
-    options = source.options
-    source.wait_for_lines(options.header_line or 1)
-    detect = partial(
-        detect_dialect,
-        quotes=options.quotes,
-        separator=options.separator,
-        header_line=options.header_line,
-    )
-    dialect = detect(source.head)
+    source.wait_for_lines(source.options.header_line or 1)
+    dialect = detect_dialect(source.head, source.options)
     if len(source.head) >= SAMPLE_SIZE_BYTES and _may_be_cut(dialect, source.head):
         head = source.stream.head(lambda data: len(data) >= HEADER_SIZE_BYTES_MAX)[:HEADER_SIZE_BYTES_MAX]
-        dialect = detect(head)
+        dialect = detect_dialect(head, source.options)
         if len(head) == HEADER_SIZE_BYTES_MAX and _may_be_cut(dialect, head):
             raise EventError(
                 "the CSV header is too long, in bytes",
@@ -139,8 +133,7 @@ class CsvParser:
 
     def stretches(self) -> Iterator[bytes]:
         """Yield whole lines for `rows` or `arrow_rows`, and no lines once an open quote has to end."""
-        runs = self._source.whole_lines()
-        for text in runs if self._source.is_live else _with_last_line(runs):
+        for text in self._source.whole_lines():
             if text is not None and len(self._open_row) > LINE_SIZE_BYTES_MAX and self._may_be_stray():
                 yield b""
             if text is None or len(self._open_row) > LINE_SIZE_BYTES_MAX:
@@ -184,11 +177,14 @@ class CsvParser:
         self._open_row = "".join(lines[stop:]).encode(errors="surrogateescape")
         self._rule_out(whole[: len(whole) - len(self._open_row)])
         needs_look = invalid_line(whole) is not None or self._may_lose_phrase(whole)
+        may_be_cut = self._source.holds_rules and self._source.lacks_line_end
         for row in rows:
             line = first_line + row.start
             if (row.fault or needs_look) and (error := self._error(row, lines, first_line)):
                 self._on_bad(line, error)
             elif any(map(str.strip, row.cells)):
+                if may_be_cut and row is rows[-1] and len(row.cells) < self._splitter.width:
+                    self._source.note(last_row_gap(len(row.cells), self._splitter.width))
                 yield line, row.cells
 
     def arrow_rows(self, text: bytes, table: TableRows) -> Rows | None:
@@ -247,24 +243,6 @@ class CsvParser:
         idx = [*map(str.lower, self._dialect.columns), "expr"].index("expr")
         phrase = rb'(?m)^([^\t\n]*\t){%d}"[-\w\x80-\xff]+( [-\w\x80-\xff]+)+"(\t|\r?$)' % idx
         return re.search(phrase, text) is not None and not re.search(rb'(?i)"expr"', self._source.head)
-
-
-def _with_last_line(runs: Iterator[bytes | None]) -> Iterator[bytes | None]:
-    """Join a last line without a line end to the others, so that totals above them still add up."""
-    held: list[bytes] = []
-    try:
-        for text in runs:
-            if held and text is not None and b"\n" not in text:
-                yield held.pop() + b"\n" + text
-                continue
-            yield from held
-            held = [] if text is None else [text]
-            if text is None:
-                yield None
-    except EventError:
-        yield from held
-        raise
-    yield from held
 
 
 def _decoded(text: bytes) -> str:

@@ -29,7 +29,6 @@ _OPEN_DOCUMENT = re.compile(rb'\{(\s*\n(?!\{)|[^\n]*\[\s*\n|[^\n]*\n\s*["}])')
 _TOKEN = re.compile(rb'"((?:[^"\\]|\\.)*+)"\s*(:\s*(?=(\[\s*\{)?))?|[\[\]{}]')
 _CONNECT_SCHEMA = re.compile(r"schema\.fields\b")  # Kafka Connect describes a record's fields in this list
 _NEXT_DOCUMENT = re.compile(rb"\}[ \r]*\n\s*\{")
-_SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
 
 
 def is_documents(head: bytes) -> bool:
@@ -53,51 +52,36 @@ def is_lines(head: bytes) -> bool:
 
 def read_lines(source: Source) -> Iterator[Block]:
     """Read NDJSON. Lines are not decoded here, because the matcher scans them."""
-    if path := _records_path(source):
-        return _documents(source, path)
+    if _records_path(source):
+        return read_documents(source)
     _note_doubts(source)
     if source.options.format is None and b"\n" not in source.head:  # detection saw only part of a line
         start = source.stream.head(lambda data: b"\n" in data or len(data) > LINE_SIZE_BYTES_MAX)
         if ADJACENT_OBJECTS.search(start) and is_documents(start):
-            return _documents(source, [])
+            return read_documents(source)
     return source.line_blocks()
 
 
 def read_documents(source: Source) -> Iterator[Block]:
     """Read JSON in any layout. Records are numbered by position."""
-    path = _records_path(source)
-    if not path:
+    if not (path := _records_path(source)):
         _note_doubts(source)
-    return _documents(source, path)
-
-
-def _documents(source: Source, path: list[str]) -> Iterator[Block]:
-    lines: list[bytes] = []
-    number = 1
-
-    def flush() -> Iterator[Block]:
-        nonlocal lines, number
-        if lines:
-            yield source.block(range(number, number + len(lines)), lines, has_line_numbers=False)
-            lines, number = [], number + len(lines)
 
     def note_page(name: str, value: str) -> None:
         if gap := page_gap(name, json.loads(value, parse_int=len)):
             source.note(gap)
 
-    cursor = JsonCursor(source.text_chunks(), on_other=note_page if source.holds_rules else None)
-    try:
+    def numbered(cursor: JsonCursor) -> Iterator[tuple[int, bytes | None]]:
+        number = 1
         for record in cursor.records(path):
-            if record is None:
-                yield from flush()
-            elif isinstance(record, EventError):
-                source.bad(number + len(lines), record)
+            if isinstance(record, EventError):
+                source.bad(number, record)
             else:
-                lines.append(record.encode().translate(None, b"\r\n"))
-    except EventError:
-        yield from flush()
-        raise
-    yield from flush()
+                yield number, None if record is None else record.encode().translate(None, b"\r\n")
+                number += record is not None
+
+    cursor = JsonCursor(source.text_chunks(), on_other=note_page if source.holds_rules else None)
+    return source.blocks(numbered(cursor), has_line_numbers=False)
 
 
 def _records_path(source: Source) -> list[str]:
@@ -126,7 +110,7 @@ def _lists(head: bytes) -> Iterator[str]:
 def _note_doubts(source: Source) -> None:
     """Note lone surrogates at the start and a file that may be a wrapper."""
     head = source.head.rpartition(b'"')[0]
-    if _SURROGATE.search(head) and repair_json(head) != head:
+    if re.search(rb"\\u[dD][89a-fA-F]", head) and repair_json(head) != head:
         source.note("half of a surrogate pair was read as U+FFFD.")
     path = next((one for one in _lists(source.head) if not _CONNECT_SCHEMA.match(one)), None)
     opened = [source.options.envelope] if source.options.envelope else source.options.detected_envelopes

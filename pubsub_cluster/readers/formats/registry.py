@@ -8,44 +8,16 @@ be read are recognised as well, so that the error can say what the file is.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
-from typing import NamedTuple
+from collections.abc import Callable
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.containers import STDIN_NAME, UnsupportedFormatError
 from pubsub_cluster.readers.encodings import encoding_of, is_unmarked_utf16
 from pubsub_cluster.readers.envelopes import dumps
 from pubsub_cluster.readers.formats import columnar, csv_rows, json_text, workbook
 from pubsub_cluster.readers.framing import form_line, is_payload_form
 from pubsub_cluster.readers.logs.formats import LOG_FORMATS
-from pubsub_cluster.readers.source import Source
-
-
-class Format(NamedTuple):
-    """A file format.
-
-    Attributes
-    ----------
-    name : str
-        For ``--input-format`` and `Block.format`.
-    detect : callable
-        Takes `Source.head` and returns whether the file has this format.
-    read : callable
-        Takes a `Source` and yields blocks, usually from `Source.blocks`.
-    is_binary : bool
-        The content is not converted to UTF-8 first.
-    """
-
-    name: str
-    detect: Callable[[bytes], bool]
-    read: Callable[[Source], Iterable[Block]]
-    is_binary: bool = False
-
-
-def _read_forms(source: Source) -> Iterable[Block]:
-    return source.parsed_lines(form_line)
-
+from pubsub_cluster.readers.source import Format, Source
 
 JSON = Format("json", json_text.is_documents, json_text.read_documents)
 NDJSON = Format("ndjson", json_text.is_lines, json_text.read_lines)
@@ -55,8 +27,8 @@ _formats = {
     "xlsx": XLSX,
     "parquet": Format("parquet", columnar.is_parquet, columnar.read_parquet, is_binary=True),
     "arrow": Format("arrow", columnar.is_arrow, columnar.read_arrow, is_binary=True),
-    "form": Format("form", is_payload_form, _read_forms),
-    **{fields[0]: Format(*fields) for fields in LOG_FORMATS},  # before JSON, which a message may contain
+    "form": Format("form", is_payload_form, lambda source: source.parsed_lines(form_line)),
+    **{each.name: each for each in LOG_FORMATS},  # before JSON, which a message may contain
     "keyed": Format("keyed", dumps.has_json_key, lambda source: source.parsed_lines(dumps.keyed_event)),
     "json": JSON,
     "ndjson": NDJSON,

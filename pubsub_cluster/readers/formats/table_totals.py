@@ -147,8 +147,7 @@ def _labelled(column: Any) -> list[int]:
     text = pa.scalar(b"".join(chunk.buffers()[2] or b"" for chunk in chunks))
     if not pc.match_substring_regex(text.cast(pa.string(), safe=False), f"(?i){_WORD}").as_py():
         return []
-    found: list[int] = pc.indices_nonzero(pc.match_substring_regex(column, _LABEL)).to_pylist()
-    return found
+    return list(pc.indices_nonzero(pc.match_substring_regex(column, _LABEL)).to_pylist())
 
 
 def _plus(first: _Sums, second: _Sums, sign: int = 1) -> _Sums:

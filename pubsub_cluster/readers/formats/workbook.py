@@ -11,14 +11,14 @@ import zipfile
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import cached_property
-from itertools import chain, islice, takewhile
+from itertools import chain, islice
 from typing import TypeAlias
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.csv_dialect import SAMPLE_ROWS, CsvDialect, Row, dialect_of_rows
-from pubsub_cluster.readers.formats.csv_cells import SAMPLE_CELLS, NumberCell
+from pubsub_cluster.readers.formats.csv_cells import SAMPLE_CELLS
 from pubsub_cluster.readers.formats.table_rows import NumberedRows, TableRows, check_header
 from pubsub_cluster.readers.formats.workbook_cells import cell_text, number_format
 from pubsub_cluster.readers.formats.workbook_xml import (
@@ -94,9 +94,7 @@ class Sheet:
         self.decisive_columns: set[int] = set()
         self._source, self._book, self._part = source, book, part
         self._columns: list[int] = []  # the sheet's number of each column of the dialect
-        self._stray: tuple[int, int] | None = None  # the row and column of a cell under no name
         self._merged: dict[int, tuple[int, str]] = {}  # by column, the last row and text of a merged cell
-        self._has_gap = False  # an error in such a column was reported
         self._has_results = False  # a formula with a result other than 0 was seen
 
     @cached_property
@@ -121,21 +119,12 @@ class Sheet:
             found = dialect_of_rows(_joined(table, spans), ";", has_header_first=header_line is not None)
         kept = [i for i, name in enumerate(found.columns) if name or i == 0]  # the first may be an index
         self._columns = [used[i] for i in kept]
-        unnamed = set(used) - set(self._columns)
-        body = (row for row in rows if row[0] >= found.data_line)
-        self._stray = next(((line, at) for line, cells in body for at in cells if at in unnamed), None)
         sample = [[cells[i] for i in kept] for cells in found.sample]
         return replace(found, columns=tuple(found.columns[i] for i in kept), sample=sample)
 
     @cached_property
     def _last_rows(self) -> dict[tuple[int, int], int]:
         return self._book.last_merged_rows(self._part)
-
-    def titles(self) -> list[str]:
-        """Return the cells above the header."""
-        header_line = self.dialect.header_line if self.dialect else 0
-        above = takewhile(lambda row: row[0] < header_line, self._rows(is_sample=True))
-        return [cell for _, cells in above for cell in cells.values()]
 
     def blocks(self) -> Iterator[Block]:
         """Yield its rows as events, numbered as in the sheet."""
@@ -145,39 +134,26 @@ class Sheet:
         table, width = TableRows(self._source, dialect), len(dialect.columns)
         columns = set(self._columns)
         rows: NumberedRows = []
-        whole: dict[int, list[str]] = {}
         size_bytes = 0
-
-        def flush() -> Iterator[Block]:
-            kept = table.totals.without_totals(rows)  # in a total, a merged number counts once
-            return self._source.blocks(table.cells.events([(line, whole[id(own)]) for line, own in kept]))
-
         for line, filled in self._rows(is_sample=False):
             if line < dialect.data_line:
                 continue
-            if self._stray is None and not filled.keys() <= columns:
-                self._stray = line, min(filled.keys() - columns)
+            if stray := filled.keys() - columns:
+                self._source.note(
+                    f"cells like {_reference(line, min(stray))} are in a column without a name, and were "
+                    "ignored. Check --header-line.",
+                    topic="stray cell",
+                )
             if columns.isdisjoint(filled):
                 continue
-            own = cells = [filled.get(at, "") for at in self._columns]
-            if self._merged:
-                cells = [filled.get(at) or self._merged.get(at, (0, ""))[1] for at in self._columns]
-                own = [a if type(b) is NumberCell else b for a, b in zip(own, cells, strict=True)]
-            if not self._is_computed(cells, line, dialect):
-                continue
-            if table.fits(cells, line):
-                rows.append((line, own))
-                whole[id(own)] = cells
+            cells = [filled.get(at) or self._merged.get(at, (0, ""))[1] for at in self._columns]
+            if self._is_computed(cells, line, dialect) and table.fits(cells, line):
+                rows.append((line, cells))
                 size_bytes += width + sum(map(len, cells))
             if len(rows) >= 2 * SAMPLE_CELLS or size_bytes > LINE_SIZE_BYTES_MAX:
-                yield from flush()
-                rows, whole, size_bytes = [], {}, 0
-        yield from flush()
-        if self._stray:
-            self._source.note(
-                f"cells like {_reference(*self._stray)} are in a column without a name, and were ignored. "
-                "Check --header-line."
-            )
+                yield from table.blocks(rows)
+                rows, size_bytes = [], 0
+        yield from table.blocks(rows)
 
     def _is_computed(self, cells: list[str], line: int, dialect: CsvDialect) -> bool:
         for name, cell in zip(dialect.columns, cells, strict=False):
@@ -232,11 +208,11 @@ class Sheet:
 
     def _note_error(self, value: str, cell: StoredCell, line: int) -> None:
         text = f"errors like {value} in cell {_reference(line, cell.column)} were read as missing values"
-        if not self._is_decisive(cell, line):
+        if self._is_decisive(cell, line):
+            gap = Incomplete(f"{text}, which drops or changes a rule. Correct or clear them.")
+            self._source.note(gap, topic="error in a rule")
+        else:
             self._source.note(f"{text}.", topic="cell error")
-        elif not self._has_gap:
-            self._has_gap = True
-            self._source.note(Incomplete(f"{text}, which drops or changes a rule. Correct or clear them."))
 
     def _is_decisive(self, cell: StoredCell, line: int) -> bool:
         if not self.decisive_columns or self.dialect is None or line < self.dialect.header_line:

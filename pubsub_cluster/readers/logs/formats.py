@@ -18,7 +18,7 @@ from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.readers.blocks import Block, parse_line
 from pubsub_cluster.readers.logs import auditd, syslog, web, zeek
 from pubsub_cluster.readers.logs.windows import EVENT_END, EVENT_START, Event, as_object, from_tree, from_xml
-from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
+from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Format, Source, too_long
 
 LineParser = Callable[[str], Event | None]
 """Returns a line's fields, no fields for a line without an event, and None for a malformed line."""
@@ -116,34 +116,27 @@ def _starts_with(fits: Callable[[str], Any], head: bytes) -> bool:
     )
 
 
-LOG_FORMATS: tuple[tuple[str, Callable[[bytes], bool], Callable[[Source], Iterator[Block]], bool], ...] = (
-    ("evtx", lambda head: head.startswith(b"ElfFile\0"), _read_evtx, True),
-    ("windows-xml", lambda head: _XML_HEAD.match(head) is not None, _read_xml, False),
-    (
-        "auditd",
-        partial(_starts_with, auditd.parse),
-        partial(_read_lines, _audit_line, "an audit record"),
-        False,
+LOG_FORMATS = (
+    Format("evtx", lambda head: head.startswith(b"ElfFile\0"), _read_evtx, is_binary=True),
+    Format("windows-xml", lambda head: _XML_HEAD.match(head) is not None, _read_xml),
+    Format(
+        "auditd", partial(_starts_with, auditd.parse), partial(_read_lines, _audit_line, "an audit record")
     ),
-    (
+    Format(
         "w3c",
         lambda head: head.lstrip().startswith((b"#Software:", b"#Version:", b"#Fields:")),
         lambda source: _read_lines(web.W3cParser(), "as #Fields describes it", source),
-        False,
     ),
-    (
+    Format(
         "zeek",
         lambda head: head.lstrip().startswith((b"#separator ", b"#fields\t")),
         lambda source: _read_lines(zeek.ZeekParser(), "as #fields describes it", source),
-        False,
     ),
-    ("syslog", partial(_starts_with, _has_program), partial(_read_lines, _syslog_line, "syslog"), False),
-    (
+    Format("syslog", partial(_starts_with, _has_program), partial(_read_lines, _syslog_line, "syslog")),
+    Format(
         "access-log",
         partial(_starts_with, web.parse_access),
         partial(_read_lines, web.parse_access, "in the common or combined log format"),
-        False,
     ),
-    ("text", lambda _: False, partial(_read_lines, lambda line: {"message": line}, "text"), False),
+    Format("text", lambda _: False, partial(_read_lines, lambda line: {"message": line}, "text")),
 )
-"""The fields of a `Format` for each kind of log."""

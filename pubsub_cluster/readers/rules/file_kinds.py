@@ -5,7 +5,6 @@ A file may be skipped only if it is known to hold no rules: `apply` removes the 
 
 from __future__ import annotations
 
-import csv
 import enum
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -15,20 +14,19 @@ from functools import partial
 from itertools import islice, starmap
 from typing import Any
 
-from pubsub_cluster.base.errors import CallerError, EventError
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.dialects.exports import RULE_LIST, Collection, Incomplete, collection_of
 from pubsub_cluster.language.record import ITEM_KEYS
-from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.credential_text import excerpt
 from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS
 from pubsub_cluster.readers.columns import column_key
 from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.formats.csv_rows import dialect_of
-from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, XLSX, Format, refuse_markup
+from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, XLSX, refuse_markup
 from pubsub_cluster.readers.formats.workbook import Sheet, read_workbook, sheet_named
-from pubsub_cluster.readers.gaps import header_gap, page_gap, watch_last_row
-from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, DoubtfulFileError, NoRulesError
-from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
+from pubsub_cluster.readers.gaps import header_gap, page_gap
+from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, DoubtfulFileError, NoRulesError, is_valid
+from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Format, Source, encode_record
 from pubsub_cluster.readers.streams import Stream
 from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 
@@ -136,10 +134,7 @@ def rule_format(source: Source, dialect: str | None) -> Format:
         lines = source.head.decode(errors="replace").split("\n", table.data_line - 1)[: table.data_line - 1]
         if gap := header_gap(lines):
             source.note(gap)
-        above = lines[: table.header_line - 1]
-        _note_rules_above(source, (cell for line in above for cell in _cells(line, table.separator)))
-        chunks = source.stream.chunks()
-        source.stream = Stream(watch_last_row(source, chunks, table.separator, len(table.columns)))
+        _note_rules_above(source, table.titles)
         return CSV
     if is_yaml:
         return _yaml(head)
@@ -157,31 +152,25 @@ def _rule_sheet(source: Source, is_for_events: bool, sheets: list[Sheet]) -> tup
     name = source.options.sheet
     if name is not None and not is_for_events:
         sheets = [sheet_named(name, sheets)]
-    headers = {each: each.dialect.columns for each in sheets if each.dialect}
-    found = [each for each, header in headers.items() if "expr" in map(str.lower, header)]
+    tables = {each: each.dialect for each in sheets if each.dialect}
+    found = [each for each, table in tables.items() if "expr" in map(str.lower, table.columns)]
     if not found:
         remedy = "Rename the column that holds the expressions."
-        seen = list(next(iter(headers.values()), ()))
+        seen = next((list(table.columns) for table in tables.values()), [])
         raise EventError("no sheet has a column named expr", seen=seen, remedy=remedy)
     chosen = min(found, key=lambda each: (each.name != name, not each.is_visible))
-    _refuse_repeats(headers[chosen])
-    _note_rules_above(source, chosen.titles())
-    chosen.decisive_columns = {i for i, name in enumerate(headers[chosen]) if column_key(name) in ITEM_KEYS}
+    table = tables[chosen]
+    _refuse_repeats(table.columns)
+    _note_rules_above(source, table.titles)
+    chosen.decisive_columns = {i for i, name in enumerate(table.columns) if column_key(name) in ITEM_KEYS}
     return chosen, found
-
-
-def _cells(line: str, separator: str) -> list[str]:
-    try:
-        return next(csv.reader([line], delimiter=separator), [])
-    except csv.Error:
-        return [line]
 
 
 def _note_rules_above(source: Source, titles: Iterable[str]) -> None:
     """What is above a table's header is skipped as its title, but may be another table of rules."""
     if source.options.header_line is not None:
         return
-    for cell in map(str.strip, titles):
+    for cell in titles:
         if cell.lower() == "expr" or _is_expression(cell.encode()):
             remedy = "Move them below it, or confirm the header with --header-line."
             source.note(Incomplete(f"the lines above the header seem to hold rules: {cell[:80]!r}. {remedy}"))
@@ -222,21 +211,13 @@ def _is_table(source: Source, may_refuse: bool) -> bool:
     return False
 
 
-def _parses(line: bytes) -> bool:
-    try:
-        parse_text(line.decode(errors="replace"))
-    except CallerError:
-        return False
-    return True
-
-
 def _is_words(line: bytes) -> bool:
     return bool(re.fullmatch(r"[\w .:-]*", line.decode(errors="replace").strip()))
 
 
 def _is_expression(line: bytes) -> bool:
     """Return whether a line is an expression; mere words may be a table's title or header."""
-    return not _is_words(line) and _parses(line)
+    return not _is_words(line) and is_valid(line.decode(errors="replace"))
 
 
 def _is_prose(head: bytes) -> bool:
@@ -244,7 +225,7 @@ def _is_prose(head: bytes) -> bool:
     lines = list(islice(_statements(head), SAMPLE_LINES_MAX))
     if any(line.startswith((b"{", b'"')) or _is_expression(line) for line in lines):
         return False
-    return 0 < 2 * sum(map(_parses, lines)) <= len(lines)
+    return 0 < 2 * sum(is_valid(line.decode(errors="replace")) for line in lines) <= len(lines)
 
 
 def _yaml(head: bytes) -> Format:

@@ -163,7 +163,7 @@ def _judged(source: Source, item: dict[str, Any] | None) -> _Record:
         return _Record.REFUSED
     if item.keys() != {"expr"}:  # a queue, or a rule with an id or the like
         return _Record.RULE
-    if not _is_valid(expression := item["expr"]):
+    if not is_valid(expression := item["expr"]):
         return _Record.REFUSED
     if not isinstance(text := expression, str) and not isinstance(text := text.get("filter"), str):
         return _Record.RULE
@@ -175,7 +175,8 @@ def _judged(source: Source, item: dict[str, Any] | None) -> _Record:
     return _Record.RULE
 
 
-def _is_valid(expression: Any) -> bool:
+def is_valid(expression: Any) -> bool:
+    """Return whether text or JSON is an expression."""
     try:
         expression_from_any(expression)
     except CallerError:
