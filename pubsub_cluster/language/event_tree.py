@@ -13,10 +13,19 @@ from typing import Any, TypeAlias
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.cells import Cell
 from pubsub_cluster.language.documents import repair_key
-from pubsub_cluster.language.expression import Path, full_name, relative
+from pubsub_cluster.language.expression import Path, Reference, full_name, relative
 from pubsub_cluster.language.values import Value, is_null
 
 Node: TypeAlias = "Value | Cell | list[Node] | dict[str, list[Node]] | None"
+
+
+class Root(dict[str, list[Node]]):
+    """The object of a whole event."""
+
+    @cached_property
+    def arrays(self) -> dict[Reference, list[Value]]:
+        """The readings of its long arrays so far, so that each further rule need not visit the values."""
+        return {}
 
 
 class DocumentValues(dict[str, tuple[Value, ...]]):
@@ -27,7 +36,7 @@ class DocumentValues(dict[str, tuple[Value, ...]]):
     @cached_property
     def tree(self) -> Node:
         """The root node."""
-        return self.build_tree()
+        return Root(tree) if isinstance(tree := self.build_tree(), dict) else tree
 
 
 def tree_of(values: Mapping[str, tuple[Value, ...]]) -> Node:
@@ -35,6 +44,15 @@ def tree_of(values: Mapping[str, tuple[Value, ...]]) -> Node:
     if isinstance(values, DocumentValues):
         return values.tree
     return tree_of_document(dict(values), lambda _, value: value)
+
+
+def with_tree(values: dict[str, tuple[Value, ...]]) -> DocumentValues:
+    """Return an event whose tree is built only once."""
+    if isinstance(values, DocumentValues):
+        return values
+    kept = DocumentValues(values)
+    kept.build_tree = partial(tree_of, values)
+    return kept
 
 
 def tree_of_document(value: Any, canonical: Callable[[str, Any], Value], name: str | None = None) -> Node:

@@ -16,6 +16,7 @@ from typing import Any, TypeAlias
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.checks.storage import CARRIERS, check_of, has_check
 from pubsub_cluster.language.event_sets import STEP_NAME, EventSets, Finder, Lookup, finder_of, value_lookups
+from pubsub_cluster.language.event_tree import with_tree
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.reference.naive import Test, compile_expression
@@ -86,7 +87,9 @@ class FormSet:
                     found[key] = found.get(key, 0) | left
         for key, program in self._programs.items():
             found[key] = _run(program, holding)
-        for key in found.keys() & self._checks.keys():
+        if checked := found.keys() & self._checks.keys():
+            events = list(map(with_tree, events))
+        for key in checked:
             for at in members(found[key]):
                 check_deadline(CHECK_STEP)
                 found[key] ^= (not self._checks[key]()(events[at])) << at

@@ -9,6 +9,8 @@ from pubsub_cluster.language import event_sets
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.form_set import FormSet, members
+from pubsub_cluster.language.readings import read_all
+from pubsub_cluster.language.reference import computed
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.json_form import expression_from_any
@@ -65,3 +67,25 @@ def test_a_rule_does_not_visit_each_value_of_a_long_array(monkeypatch, rule):
     monkeypatch.setattr(event_sets, "or_", lambda one, other: unions.append(1) or one | other)
     assert len(forms.matches([flatten_event({"a": list(range(1_001))}, EMPTY_SCHEMA)])) in (0, 1_000)
     assert len(unions) < 20_000
+
+
+@pytest.mark.parametrize("rule", ["a * 2 > {}", "b + o.x > {}", "words - b > {}"])
+@pytest.mark.parametrize("form", [lambda values: values, dict], ids=["document", "row"])
+def test_rules_with_arithmetic_read_a_long_array_once(monkeypatch, rule, form):
+    forms, reads = FormSet(), []
+    for n in range(100):
+        forms.add(n, normalise(expression_from_any(rule.format(n)), EMPTY_SCHEMA))
+    monkeypatch.setattr(computed, "read_all", lambda *how: reads.append(len(how[1])) or read_all(*how))
+    event = {"a": list(range(500)), "o": [{"x": n} for n in range(500)], "words": ["x"] * 500, "b": 200}
+    assert not forms.matches([form(flatten_event(event, EMPTY_SCHEMA))])
+    assert 500 <= sum(reads) < 1_000
+
+
+def test_rules_that_share_a_long_array_match_as_each_alone():
+    texts = ["a * 2 = 14", "a = b + 0", "a = c[0]", "a[19] + 1 = 8", "ANY o (a * 2 = 14)", "a > b - 1"]
+    events = [{"a": ["x"] * 19 + [last], "b": 7, "c": ["x"], "o": [{"a": 1}]} for last in ("7", 8)]
+    forms = FormSet()
+    for key, text in enumerate(texts):
+        forms.add(key, normalise(expression_from_any(text), EMPTY_SCHEMA))
+    found = forms.matches([flatten_event(one, EMPTY_SCHEMA) for one in events])
+    assert found == {0: 0b01, 1: 0b01, 2: 0b11, 3: 0b01, 5: 0b11}

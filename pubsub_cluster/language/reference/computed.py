@@ -9,7 +9,7 @@ from typing import assert_never
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.areas import POSITION_SIZE_BYTES, is_inside
 from pubsub_cluster.language.arithmetic import as_written, calculate, rounded, sides_compare
-from pubsub_cluster.language.event_tree import Node, flattened, members_at, values_at
+from pubsub_cluster.language.event_tree import Node, Root, flattened, members_at, values_at
 from pubsub_cluster.language.expression import (
     Arithmetic,
     Comparison,
@@ -26,6 +26,7 @@ from pubsub_cluster.language.readings import read_all, with_numbers_read
 from pubsub_cluster.language.values import Value
 
 _VALUE_S = 1e-6
+_LONG_ARRAY = 16
 
 
 def computed_holds(node: Is | Comparison | Spatial, root: Node, scope: str | None) -> bool:
@@ -72,8 +73,13 @@ def term_values(term: Term, root: Node, scope: str | None) -> list[Value]:
         return [] if (result := _exact(term, root, scope)) is None else [rounded(result)]
     if not isinstance(term, Reference):
         return [term]
+    if isinstance(root, Root) and term in root.arrays:
+        return root.arrays[term]
     values = values_at(root, term.path, scope)
-    return read_all(Reading.NUMBER, values) if term.as_number else values
+    read = read_all(Reading.NUMBER, values) if term.as_number else values
+    if len(values) >= _LONG_ARRAY and isinstance(root, Root):
+        root.arrays[term] = read
+    return read
 
 
 def _exact(term: Term, root: Node, scope: str | None) -> Fraction | None:
