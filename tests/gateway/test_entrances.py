@@ -1,5 +1,6 @@
 """The same bytes through HTTP, Kafka, `publish`, `match` and `read_events`."""
 
+import asyncio
 import contextlib
 import gzip
 import importlib
@@ -11,9 +12,12 @@ from urllib.parse import urlencode
 import pytest
 
 from pubsub_cluster import Engine, read_events
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.coordinator.activity.envelopes import SHOWN_S, UnopenedEnvelopes
+from pubsub_cluster.gateway.api import tables
 from pubsub_cluster.gateway.api.events import _Publisher
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.messages import Answer
 from pubsub_cluster.readers.compression import COMPRESSIONS
 from pubsub_cluster.readers.framing import without_registry_prefixes
@@ -285,7 +289,25 @@ def test_cells_match_as_numbers_and_as_text_and_notify_with_one_value(http):
     items = http.post("/v1/queues/cells/receive").json()["items"]
     assert [one["event"] for one in items] == [{"hour": "09", "zip": 10115, "sold": "ja"}]
     http.delete("/v1/queues/cells")
-    assert post(http, "a,b\n" + "1,2\n" * 70_000, **table).status_code == 413
+
+
+def test_a_table_may_have_more_rows_than_a_batch(http):
+    http.post("/v1/subscriptions", json={"id": "long", "expr": "a = 7"}).raise_for_status()
+    count, table = DEFAULT_LIMITS.events_per_batch_max, {"content-type": "text/csv"}
+    reply = post(http, "a,b\n" + "1,2\n" * (count - 1) + "7,2\n7,2\n1,2,3\n", **table).json()
+    assert reply["event_count"] == count + 2
+    assert [at for at, ids in enumerate(reply["matches"]) if ids] == [count - 1, count]
+    assert [(one["index"], one["line"]) for one in reply["refused"]] == [(count + 1, count + 3)]
+    http.delete("/v1/subscriptions/long")
+
+
+@pytest.mark.parametrize(("row", "count"), [("1,2\n", 10_000), ("1,2,3\n", 1_000)])
+def test_the_memory_of_short_and_bad_rows_counts(monkeypatch, row, count):
+    monkeypatch.setattr(tables, "ROWS_SIZE_BYTES_MAX", 1 << 19)
+    body, limits = ("a,b\n" + "1,2\n" * 1_100 + row * count).encode(), Limits(batch_size_bytes_max=1 << 19)
+    headers = {"content-type": b"text/csv"}
+    with pytest.raises(LimitError, match="rows as events"):
+        asyncio.run(tables.decode_table(body, headers, EMPTY_SCHEMA, limits, None, Mock()))
 
 
 def test_a_table_within_the_limit_is_published_although_its_events_are_beyond_it(http):

@@ -8,17 +8,17 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import Limits, check_limit
-from pubsub_cluster.gateway.http.bodies import BUDGET_BYTES, Exchange
+from pubsub_cluster.gateway.http.bodies import BUDGET_BYTES, ERROR_BYTES, Exchange
 from pubsub_cluster.language.cells import ALL_READINGS
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.payload import Payload, pack_line, payload_from_documents
 from pubsub_cluster.readers import BadLine, Reader, ReadOptions
 from pubsub_cluster.readers.compression import Allowance
 from pubsub_cluster.readers.envelopes.cloudevents import Headers, charset_of, media_type
-from pubsub_cluster.readers.messages import too_many_events
 
 ROWS_SIZE_BYTES_MAX = BUDGET_BYTES
 """Each row repeats the names of the columns, so a small body could grow almost without limit."""
+_ROW_BYTES = 160  # the memory of a row's objects, which exceeds that of a short row's text
 _OFFSET_BYTES = 8  # a batch has one offset more than events
 _MEDIA_TYPES = (b"text/csv", b"text/tab-separated-values")
 # The reader's remedies name options of the commands, which a request lacks. The first that fits applies.
@@ -57,9 +57,7 @@ async def decode_table(
     def add(line: int, text: bytes, error: EventError | None = None) -> None:
         nonlocal size_bytes
         rows.append(row := _Row(line, pack_line(text), error))
-        size_bytes += len(row.packed)
-        if len(rows) > limits.events_per_batch_max:
-            raise too_many_events(limits.events_per_batch_max)
+        size_bytes += len(row.packed) + _ROW_BYTES + (0 if error is None else ERROR_BYTES)
         what, remedy = "bytes in the rows as events", "Split the table into several requests."
         check_limit("unpacked_size_bytes_max", size_bytes, size_bytes_max, what, remedy)
         what, remedy = "bytes in one row as an event", "Make the row smaller."
@@ -71,7 +69,9 @@ async def decode_table(
         if not bad.line or not isinstance(bad.error, EventError):
             raise bad.error
         bad.error.fields["line"] = bad.line
-        add(bad.line, b"null", bad.error)
+        add(
+            bad.line, b"null", bad.error.detached()
+        )  # it may be kept for a retry, and its frames hold the rows
 
     text = io.BytesIO(await asyncio.to_thread(Allowance(limits.batch_size_bytes_max).unpacked, body))
     options = ReadOptions(
@@ -94,14 +94,14 @@ async def decode_table(
     while await asyncio.to_thread(read_block):
         exchange.reserve(size_bytes - reserved_bytes)
         reserved_bytes = size_bytes
-    return await asyncio.to_thread(_batches, rows, room_bytes)
+    return await asyncio.to_thread(_batches, rows, room_bytes, limits.events_per_batch_max)
 
 
-def _batches(rows: list[_Row], room_bytes: int) -> list[Payload]:
+def _batches(rows: list[_Row], room_bytes: int, events_max: int) -> list[Payload]:
     groups: list[list[_Row]] = [[]]
     left_bytes = room_bytes
     for row in sorted(rows, key=lambda row: row.line):
-        if (needed_bytes := len(row.packed) + _OFFSET_BYTES) > left_bytes:
+        if (needed_bytes := len(row.packed) + _OFFSET_BYTES) > left_bytes or len(groups[-1]) == events_max:
             groups.append([])
             left_bytes = room_bytes
         groups[-1].append(row)

@@ -20,6 +20,7 @@ from pubsub_cluster.readers.compression import Allowance
 
 BUDGET_BYTES = 128 << 20
 ENCODINGS = ("identity", "gzip", "x-gzip", "zstd")
+ERROR_BYTES = 1 << 10  # about the memory of a refused event's error
 EXEMPT_BYTES = 16 << 10  # smaller bodies are bounded by the number of connections
 PIECE_BYTES = 256 << 10
 SLOW_S = 1.0
