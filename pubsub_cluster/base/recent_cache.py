@@ -50,6 +50,14 @@ class RecentCache[Value]:
         ):
             self.drop_oldest()
 
+    def discard(self, key: Hashable) -> None:
+        """Remove a key if it is there, in time that grows with its party's entries."""
+        if (entry := self._entries.get(key)) is not None:
+            party = entry[2]
+            party.keys.remove(key)
+            party.keys.appendleft(key)
+            self._drop_oldest_of(party)
+
     def drop_oldest(self) -> None:
         """Remove the entry that was added first; the cache must not be empty."""
         self._drop_oldest_of(next(iter(self._entries.values()))[2])

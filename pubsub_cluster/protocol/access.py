@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import enum
 import hashlib
+import os
+import re
 import secrets
 
 TOKEN_FRAME = b"TOKEN "
@@ -32,6 +34,16 @@ class Role(enum.StrEnum):
     PUBLISHER = "publisher"
     SUBSCRIBER = "subscriber"
     OPERATOR = "operator"
+
+
+def new_login_name() -> str:
+    """Return a name for the account of a temporary token."""
+    return f"login-{os.urandom(6).hex()}"
+
+
+def is_login_name(name: str) -> bool:
+    """Return whether `new_login_name` gives such names."""
+    return re.fullmatch("login-[0-9a-f]{12}", name) is not None
 
 
 def token_hash(token: bytes) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-HTTP_PUBLISHER = "http:"  # and the account's name
+HTTP_PUBLISHER = "http:"  # and `Caller.sender`
 counted_batch = re.compile(r"(b-[0-9a-f]{16})-([1-9][0-9]{0,17})").fullmatch
 counted_request = re.compile(r"([0-9a-f]{16})-([1-9][0-9]{0,17})").fullmatch
 

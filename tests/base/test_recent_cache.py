@@ -21,6 +21,8 @@ def test_each_party_keeps_its_latest_entries_within_the_overall_limit(party_coun
             kept.remove(own.pop(0))
 
     for key in range(300):
+        cache.discard(gone := key - draw.randrange(30))
+        kept[:] = [one for one in kept if one[1] != gone]
         party, size_bytes = draw.randrange(party_count), draw.randrange(9)
         cache.add(party, key, f"v{key}", size_bytes)
         kept.append((party, key, size_bytes))

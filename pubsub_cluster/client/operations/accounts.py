@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 import time
 from collections.abc import Iterable
 from typing import Any
@@ -12,7 +11,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.language.record import name_text
-from pubsub_cluster.protocol.access import Role, new_secrets
+from pubsub_cluster.protocol.access import Role, new_login_name, new_secrets
 from pubsub_cluster.protocol.messages import Op
 
 
@@ -78,7 +77,7 @@ class AccountCalls:
             "token_hash": public["token_hash"],
             "expires_at": time.time() + valid_s,
         }
-        made = await self._account_request("add", f"login-{os.urandom(6).hex()}", settings)
+        made = await self._account_request("add", new_login_name(), settings)
         return {**made, "token": secret["token"]}
 
     async def quota(self, /, tenant: str, **limits: int | None) -> dict[str, Any]:

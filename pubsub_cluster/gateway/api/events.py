@@ -88,7 +88,8 @@ async def publish(
     publisher = _Publisher(caller.client, _ANSWERS[answer], options, limits, envelope, headers)
     if is_table(headers) and not is_binary_mode(headers):
         schema = Schema.from_json((await caller.client.hello())["schema"])
-        return await publisher.send_all(await decode_table(body, headers, schema, limits, decimal, exchange))
+        batches = await decode_table(body, headers, schema, limits, decimal, exchange)
+        return await publisher.send_all(batches, getattr(request.state, "published", []))
     response = await publisher.start(body, exchange=exchange).response()
     request.app.state.admissions.add(request.scope, publisher)
     return response
@@ -177,10 +178,12 @@ class _Publisher:
         _control_log.add(decoded.notes)
         return _Post(self._client, sent, self._answer, refused, extras)
 
-    async def send_all(self, batches: list[Payload]) -> Response:
-        """Publish batches in turn, and answer as for one. Their ids are those of a frame's parts."""
-        parts: list[Matches] = []
-        for payload in batches:
+    async def send_all(self, batches: list[Payload], parts: list[Matches]) -> Response:
+        """Publish batches in turn, and answer as for one. Their ids are those of a frame's parts.
+
+        `parts` has the matches of those that an earlier attempt has published, and gets the others.
+        """
+        for payload in batches[len(parts) :]:
             options = self._options
             if parts and "batch_id" in options:
                 options = options | {"batch_id": f"{options['batch_id']}#{len(parts)}"}

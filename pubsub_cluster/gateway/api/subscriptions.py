@@ -125,7 +125,7 @@ async def load_subscriptions(
 
     Invalid items are listed in `errors` and do not affect the others. If none is valid, it fails.
     """
-    seed = f"{caller.identity['account']}/{idempotency_key}" if idempotency_key else None
+    seed = f"{caller.sender}/{idempotency_key}" if idempotency_key else None
     body = await request.body()
     return json_response(
         await load_body(caller.client, body, owner or None, dialect or None, replace, seed, set)

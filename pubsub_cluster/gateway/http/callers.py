@@ -22,6 +22,7 @@ from pubsub_cluster.base.errors import AuthenticationError, BusyError, PubSubErr
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.http.publishing import PublishingClient
+from pubsub_cluster.protocol.access import is_login_name
 from pubsub_cluster.protocol.batch_ids import HTTP_PUBLISHER
 
 CALLERS_MAX = 640
@@ -69,6 +70,15 @@ class Caller:
         return self._listening_client
 
     @property
+    def sender(self) -> str:
+        """The name under which its idempotency keys count: the account's, or one for all login tokens.
+
+        Each login token is an account, but only the cluster's owner gets them, and all have the same rights.
+        """
+        name: str = self.identity["account"]
+        return "login-*" if is_login_name(name) else name
+
+    @property
     def is_idle(self) -> bool:
         """Whether it can be closed; admitted requests are not in `use_count`."""
         return not self.use_count and not self.client.has_pending
@@ -84,7 +94,7 @@ class Caller:
             self.identity = await self.client.whoami()
             self._verified_s = time.monotonic()
             # A stable name lets the cluster recognise a retry after the gateway has restarted.
-            self.client.publisher = f"{HTTP_PUBLISHER}{self.identity['account']}"
+            self.client.publisher = f"{HTTP_PUBLISHER}{self.sender}"
 
     async def limits(self) -> Limits:
         """Return the cluster's limits."""
