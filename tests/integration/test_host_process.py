@@ -38,12 +38,17 @@ def state():
 def watch(module, name):
     # A change that is undone later still reaches the other threads meanwhile.
     def call(*arguments, real=getattr(module, name), **options):
-        if (caller := sys._getframe(1).f_globals["__name__"]).startswith("pubsub_cluster"):
+        frame = sys._getframe(1)
+        while frame.f_globals["__name__"] in ("os", "collections.abc", "_collections_abc"):
+            frame = frame.f_back
+        if (caller := frame.f_globals["__name__"]).startswith("pubsub_cluster"):
             print(caller, "calls", name)
         return real(*arguments, **options)
     setattr(module, name, call)
 
 for module, name in (gc, "disable"), (gc, "set_threshold"), (warnings, "catch_warnings"):
+    watch(module, name)
+for module, name in (os, "putenv"), (signal, "signal"):
     watch(module, name)
 folder, frozen = Path(sys.argv[1]), gc.get_freeze_count()
 RULE, EVENT = {{"id": "r", "expr": "a > 1"}}, {{"a": 2}}
@@ -114,10 +119,18 @@ Timing.of(0).open_rules([RULE | {"valid_until": "2001-01-01T00:00:00Z"}], None, 
     ),
 }
 
+# The temporary changes that the guide to embedding names.
+HANDLER, VARIABLES = (
+    "pubsub_cluster.system.process calls signal",
+    "pubsub_cluster.system.log_setup calls putenv",
+)
+DOCUMENTED = {"engine": {HANDLER}, "spark without a JVM": {HANDLER, VARIABLES}}  # Spark's rules use an engine
+
 
 @pytest.mark.cluster
-@pytest.mark.parametrize(("modules", "use"), ENTRANCES.values(), ids=ENTRANCES)
-def test_an_entrance_leaves_the_process_as_it_was(tmp_path, modules, use):
+@pytest.mark.parametrize("entrance", ENTRANCES)
+def test_an_entrance_leaves_the_process_as_it_was(tmp_path, entrance):
+    modules, use = ENTRANCES[entrance]
     imports = "\n".join(f"import {pytest.importorskip(name).__name__}" for name in modules.split())
     env = {name: value for name, value in os.environ.items() if not name.startswith(("NUMBA_NUM", "PYSPARK"))}
     command = [
@@ -129,5 +142,6 @@ def test_an_entrance_leaves_the_process_as_it_was(tmp_path, modules, use):
         tmp_path,
     ]
     done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=300, check=False)
-    assert (done.returncode, done.stdout) == (0, ""), done.stderr
+    changes = set(done.stdout.splitlines())
+    assert (done.returncode, changes) == (0, DOCUMENTED.get(entrance, set())), done.stderr
     assert "SubscriptionWarning" not in done.stderr
