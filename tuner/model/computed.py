@@ -3,7 +3,8 @@
 The index knows only a necessary condition of a check, which may be weak:
 
 - Ten thousand rules ``(price - open) / open > c`` all need just two attributes to exist. Their *term* is
-  computed once, and each rule gets the predicate ``term > c`` on it.
+  computed once, and each rule gets the predicate ``term > c`` on it. Rules ``price > c * open`` get
+  such a predicate on the `Ratio` of their attributes.
 - Ten thousand owners have ``ANY lines (state = "late" AND days > 3)``. That *shared part* is evaluated once,
   and each rule gets the predicate that it holds.
 
@@ -23,7 +24,12 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8
-from pubsub_cluster.language.checks.parts import parts_of, threshold_of, without_outer_negations
+from pubsub_cluster.language.checks.parts import (
+    Ratio,
+    indexed_threshold_of,
+    parts_of,
+    without_outer_negations,
+)
 from pubsub_cluster.language.checks.storage import check_of, expression_of_shape, shape_and_constants
 from pubsub_cluster.language.expression import (
     And,
@@ -32,11 +38,13 @@ from pubsub_cluster.language.expression import (
     Expression,
     Is,
     Not,
+    Operator,
     Or,
     Quantified,
     Spatial,
     paths_of,
 )
+from pubsub_cluster.language.values import number_keys_float64
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import decode_constant, event_attributes
 from pubsub_cluster.shm.catalogue.rows import check_carriers
@@ -52,6 +60,10 @@ TOTAL_CANDIDATES_MIN = 16.0
 SHAPES_MAX = 512
 ALTERNATIVES_MAX = 8
 """A clause is copied for each alternative of its check, as in ``a / b > 2 OR a / b < 0.5``."""
+RATIO_SLACK, RATIO_SLACK_MIN = 1e-8, 1e-30
+"""A bound on a `Ratio` is wider than its factor by this share and this amount, because the product rounds
+differently. The share is above the kernel's `NEAR_RATIO`, so that an event on a threshold stays decided. The
+amount covers a product that underflows; the kernel leaves divisors below 1e-290 undecided."""
 
 _NONE = -1
 Bools = npt.NDArray[np.bool_]
@@ -116,8 +128,17 @@ def _groups(values: np.ndarray) -> list[I8]:
 def _with_term(catalogue: CatalogueReader, item: Item) -> Item:
     check = check_of(catalogue.normal_form(item.row))
     assert check is not None
-    threshold = threshold_of(parts_of(check)[item.part])
+    threshold = indexed_threshold_of(parts_of(check)[item.part])
     return item if threshold is None else item._replace(term=threshold[0])
+
+
+def _widened(operator: Operator, whole: I8, part: F8) -> tuple[I8, F8]:
+    """Return the number keys of the bounds on a `Ratio`, given those of the factors."""
+    factor = np.where(np.abs(part) >= 1, part, whole + part)
+    outward = 1 if operator in (Operator.LT, Operator.LE) else -1
+    with np.errstate(over="ignore"):
+        bound = factor * (1 + outward * np.sign(factor) * RATIO_SLACK) + outward * RATIO_SLACK_MIN
+    return number_keys_float64(bound)
 
 
 class _Shape:
@@ -139,25 +160,28 @@ class _Shape:
 
     def literals(self, number: int, computed: ComputedAttributes, chosen: set[Hashable]) -> I4:
         """Return for each row the literal that follows from a part, or `_NONE`."""
-        found, threshold = np.full(len(self.rows), _NONE, np.int32), threshold_of(self.parts[number])
+        found, threshold = np.full(len(self.rows), _NONE, np.int32), indexed_threshold_of(self.parts[number])
         for key, at in self.groups[number].items():
             if key in chosen and threshold is None:
                 found[at] = computed.shared_literal(key)
             elif key in chosen and threshold is not None:
                 bound = self._first_constant[at] + int(threshold[2])
                 keys = self._columns.constant_whole[bound], self._columns.constant_part[bound]
+                if isinstance(threshold[0], Ratio):
+                    keys = _widened(threshold[1], *keys)
                 found[at] = computed.threshold_literals(key, threshold[1], *keys)
         return found
 
     def _groups_of(self, part: Expression) -> Iterator[tuple[Hashable, I8]]:
-        threshold = threshold_of(part)
+        threshold = indexed_threshold_of(part)
         shape, offsets = shape_and_constants(part if threshold is None else threshold[0])
         firsts, at = np.unique(self._first_constant, return_inverse=True)
         numbers: dict[Hashable, int] = {}
         keys = (self._constants(first, offsets) for first in firsts.tolist())
         group = np.array([numbers.setdefault(key, len(numbers)) for key in keys])[at]
+        is_ratio = threshold is not None and isinstance(threshold[0], Ratio)
         for key, positions in zip(numbers, _groups(group), strict=True):
-            yield (threshold is None, shape, key), positions
+            yield (threshold is None, is_ratio, shape, key), positions
 
     def _constants(self, first: int, offsets: list[int]) -> Hashable:
         return tuple([decode_constant(self._columns, first + offset) for offset in offsets])

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, assert_never
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4
-from pubsub_cluster.language.checks.parts import parts_of, threshold_of
+from pubsub_cluster.language.checks.parts import Ratio, indexed_threshold_of, parts_of
 from pubsub_cluster.language.checks.storage import expression_of_shape
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
@@ -128,13 +128,24 @@ class Assembler:
     def add_part(self, shape: Predicate, number: int, is_term: bool) -> int:
         """As `add`, for one part of a check (`language.checks.parts`), or for the value of its term."""
         part = parts_of(expression_of_shape(shape, count().__next__))[number]
-        threshold = threshold_of(part) if is_term else None
+        threshold = indexed_threshold_of(part) if is_term else None
         try:
             if threshold is None:
                 return self._expression(part, _Place(op.HOLDS, op.FAILS))
+            if isinstance(threshold[0], Ratio):
+                return self._ratio(threshold[0])
             return self._term(threshold[0], 0, op.AS_OPERAND, _Place(op.VALUE, op.FAILS))
         except _TooDeep:
             return op.UNDECIDED
+
+    def _ratio(self, ratio: Ratio) -> int:
+        """Fail if an attribute is missing, and stay undecided if the ratio tells nothing."""
+        place, divisor = _Place(op.VALUE, op.UNDECIDED), ratio.right
+        divide = self._term(ratio, 0, op.AS_OPERAND, place)
+        # This needs no zero among the row's constants, and is undecided for a divisor near underflow.
+        is_positive = Comparison(Operator.GT, Arithmetic("+", divisor, divisor), divisor)
+        guard = self._expression(is_positive, place.then(divide))
+        return self._operands(ratio.left, divisor, 0, 0, _Place(guard, op.FAILS))
 
     def _expression(self, node: Expression, place: _Place) -> int:
         match node:

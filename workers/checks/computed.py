@@ -16,7 +16,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.base.tenants import SHARED
-from pubsub_cluster.language.checks.parts import parts_of, threshold_of
+from pubsub_cluster.language.checks.parts import Ratio, indexed_threshold_of, parts_of
 from pubsub_cluster.language.checks.storage import SHAPE, check_of
 from pubsub_cluster.language.event_tree import tree_of
 from pubsub_cluster.language.expression import Term
@@ -44,6 +44,7 @@ SLOW_BATCH_S = 0.2
 
 _Entries: TypeAlias = tuple[I8, I4, I4]
 """The start of each event, the attributes and the labels, as in `EncodedBatch`."""
+_INFINITIES = [number_key(-math.inf), number_key(math.inf)]
 _add_computed = FixedSignature(add_computed)
 
 
@@ -68,7 +69,7 @@ class ComputedAttributes:
             self._parts.append((shape, part, bool(is_term[item])))
             if is_term[item]:
                 check = check_of(form)
-                threshold = None if check is None else threshold_of(parts_of(check)[part])
+                threshold = None if check is None else indexed_threshold_of(parts_of(check)[part])
                 assert threshold is not None
                 self._terms.append(threshold[0])
         self._programs: I4 | None = None
@@ -169,6 +170,9 @@ class ComputedAttributes:
         for number, item in np.argwhere(is_open.reshape(-1, count)[:, : self._term_count]).tolist():
             check_deadline(CHECK_STEP)
             event, term = first_event + number, self._terms[self._items[item]]
+            if isinstance(term, Ratio):
+                keys[number * count + item] = _INFINITIES
+                continue
             found = [] if event in batch.refused else term_values(term, tree(event), None)
             exact = {number_key(near) for value in found for near in _nearest(value)}
             keys[number * count + item] = sorted(exact)

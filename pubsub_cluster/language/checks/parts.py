@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pubsub_cluster.language.expression import (
+    ORDERS,
     And,
     Arithmetic,
     Atom,
@@ -30,6 +31,14 @@ _MIRRORED = {
     Operator.GT: Operator.LT,
     Operator.GE: Operator.LE,
 }
+
+
+class Ratio(Arithmetic):
+    """The term ``a / b`` by which ``a <= f * b`` is indexed.
+
+    It tells nothing if b is not positive, or a is infinite or has several values. Such an event is given both
+    infinities as values, which pass every bound, so that the checks alone decide.
+    """
 
 
 def without_outer_negations(node: Expression, negated: bool = False) -> Expression:
@@ -67,3 +76,16 @@ def threshold_of(part: Expression) -> tuple[Term, Operator, int | float] | None:
     if is_number and isinstance(bound, int | float) and any(references(term)):
         return term, operator, bound
     return None
+
+
+def indexed_threshold_of(part: Expression) -> tuple[Term, Operator, int | float] | None:
+    """As `threshold_of`, but an order of an attribute and a multiple of one is a threshold on a `Ratio`."""
+    if isinstance(part, Comparison) and part.operator in ORDERS:
+        read = with_numbers_read(part)
+        sides = (read.left, read.operator, read.right), (read.right, _MIRRORED[read.operator], read.left)
+        for one, operator, product in sides:
+            if isinstance(one, Reference) and isinstance(product, Arithmetic) and product.operator == "*":
+                for factor, other in (product.left, product.right), (product.right, product.left):
+                    if isinstance(factor, int | float) and isinstance(other, Reference):
+                        return Ratio("/", one, other), operator, factor
+    return threshold_of(part)

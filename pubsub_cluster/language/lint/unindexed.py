@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple, assert_never, cast
 
+from pubsub_cluster.language.checks.parts import indexed_threshold_of
 from pubsub_cluster.language.checks.storage import CARRIERS, SHAPE, expression_of_shape
 from pubsub_cluster.language.expression import (
     COMPARISONS,
@@ -225,8 +226,10 @@ def _has_thresholds(node: Expression) -> bool:
 
 
 def _is_threshold(node: Expression) -> bool:
-    """Return whether a node compares one computed term with a constant."""
-    return isinstance(node, Comparison) and node.operator is not Operator.NE and not _has_two_terms(node)
+    """Return whether a node compares one computed term with a constant, or is indexed as if it did."""
+    if not isinstance(node, Comparison) or node.operator is Operator.NE:
+        return False
+    return not _has_two_terms(node) or indexed_threshold_of(node) is not None
 
 
 def _has_two_terms(node: Comparison) -> bool:
