@@ -1,7 +1,9 @@
 """Events gain `previous` from the values that a queue watches."""
 
 import asyncio
+import contextlib
 import json
+import random
 import urllib.request
 from datetime import UTC, datetime
 
@@ -19,7 +21,7 @@ from pubsub_cluster import (
     StoreError,
 )
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.coordinator.queues.deduplication import planning, watched
+from pubsub_cluster.coordinator.queues.deduplication import newest, planning, watched
 from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.queues.store.outbox_format import StoredRecord
 from pubsub_cluster.gateway.console.trial import Trial
@@ -118,6 +120,39 @@ def test_values_survive_a_crash_and_a_resent_batch_changes_nothing(cluster):
     offer(client, 540)
     assert cuts(client) == [(500, 450), (440, 300), (600, 540)]
     assert cuts(client, "all") == [(500, 450), (500, 450), (450, 440), (440, 300), (300, 600), (600, 540)]
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_previous_is_right_while_the_journal_moves_across_crashes_and_failed_writes(cluster, seed):
+    cluster.patch.setattr(newest, "JOURNAL_ENTRIES", 100)
+    cluster.patch.setattr(newest, "STEP_ENTRIES", 7)
+    chance, client, known, expected = random.Random(seed), cluster.client(), {}, []
+    client.queue_put(
+        "watching", key="id", watch="price", order_by="v" if seed % 2 else None, owners=["nobody"]
+    )
+    client.queue_put("all")
+    client.subscribe("TRUE")
+    for version in range(80):
+        prices = [1, 2.5, "x" * 300, None]
+        events = [
+            {"id": chance.randrange(30), "price": chance.choice(prices), "v": version} for _ in range(9)
+        ]
+        cluster.disk.failure_rate = 0.2
+        while True:
+            with contextlib.suppress(StoreError):
+                client.publish(events, batch_id=str(version))
+                break
+            cluster.advance(1)
+        cluster.disk.failure_rate = 0
+        for event in events:
+            value, before = known.get(event["id"], (None, None))
+            if event["price"] not in (None, value):
+                value, before = known[event["id"]] = event["price"], value
+            expected.append(before)
+        if chance.random() < 0.1:
+            cluster.crash()
+            cluster.start()
+    assert [one.get("previous", {}).get("price") for one in received(client, "all")] == expected
 
 
 def test_a_batch_that_a_full_queue_refuses_changes_no_value(cluster):

@@ -1,8 +1,8 @@
 """Knows when each key began and when its watched values changed, for `notify_new` and `watch`.
 
-A key's *record* is a few further entries beside its newest rank (`newest`), which the queues with the same
-`key` and `order_by` share. A *stamp* is the catalogue's version and the time of an event, in one integer.
-Records do not expire, because a key without one would be new again.
+A key's *record* is a further entry beside its newest rank (`newest`), and those of `watched`. The queues with
+the same `key` and `order_by` share it. A *stamp* is the catalogue's version and the time of an event, in one
+integer. Records do not expire, because a key without one would be new again.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class KeyRecords:
 
     def __init__(self, matched: Matched, newest: NewestRanks, lateness: Lateness, now_s: int) -> None:
         self._matched, self._newest, self._lateness, self._now_s = matched, newest, lateness, now_s
-        self._stamp = matched.version % _VERSIONS << 32 | now_s
+        self._stamp = stamp_of(matched, now_s)
         self.entries: list[bytes] = []
 
     def news(self, policies: QueuePolicies) -> Steps[list[News]]:
@@ -75,26 +75,15 @@ class KeyRecords:
                 first[key_idx[had_rank[own] & is_unknown[key_idx]]] = 0
         if is_unknown.any():
             self.entries.append(entries_of(names[is_unknown], first[is_unknown], SECONDS_MAX))
-        changes = {}
-        for attribute in {one for watched in sharers.queues for one in watched}:
-            changes[attribute] = yield from self._changes(sharers, attribute, distinct, key_idx, own)
-        return [
-            self._combined(queues, len(keys), own, key_idx, first, [changes[one] for one in watched])
-            for watched, queues in sharers.queues.items()
-        ]
-
-    def _changes(
-        self, sharers: Sharers, attribute: str, keys: U8, key_idx: I8, own: I8
-    ) -> Steps[tuple[I8, Mask]]:
-        """Return the stamp of each key's last stored change, and which of some events change its value."""
-        stored = yield from self._newest.find(
-            names := names_of(sharers, keys, attribute, "stamp"), self._now_s
-        )
-        changes = self._matched.watched.changes.get((sharers.salt, attribute))  # none if the queue is too new
-        is_change = np.zeros(len(own), np.bool_) if changes is None else changes[own]
-        changed = np.unique(key_idx[is_change])
-        self.entries.append(entries_of(names[changed], np.full(len(changed), self._stamp), SECONDS_MAX))
-        return stored.clip(0), is_change
+        found = []
+        for watched, queues in sharers.queues.items():
+            # A queue that is newer than the publication has none.
+            changes = filter(
+                None, [self._matched.watched.changes.get((sharers.salt, one)) for one in watched]
+            )
+            own_changes = [(stamps[own], is_change[own]) for stamps, is_change in changes]
+            found.append(self._combined(queues, len(keys), own, key_idx, first[key_idx], own_changes))
+        return found
 
     def _combined(
         self,
@@ -109,13 +98,18 @@ class KeyRecords:
         versions = np.where(stamps, version - (version - (stamps >> 32)) % _VERSIONS, 0)
         numbers = np.zeros((3, size), np.int64)
         news = News(queues, numbers[0], numbers[1], np.zeros(size, np.bool_), numbers[2])
-        news.version[own], news.at_s[own] = versions.max(0)[key_idx], (stamps & SECONDS_MAX).max(0)[key_idx]
+        news.version[own], news.at_s[own] = versions.max(0), (stamps & SECONDS_MAX).max(0)
         if changes and (is_change := np.any([one for _, one in changes], 0)).any():
             starts, counts = run_starts(key_idx), is_change.cumsum()
             earlier = (counts - is_change)[starts].repeat(lengths_of(with_end(starts, len(own))))
             news.is_change[own], news.change_count[own] = is_change, counts - earlier
             news.version[news.change_count > 0], news.at_s[news.change_count > 0] = version, self._now_s
         return news
+
+
+def stamp_of(matched: Matched, now_s: int) -> int:
+    """Return the stamp of a publication's events."""
+    return matched.version % _VERSIONS << 32 | now_s
 
 
 def counted_events(sharers: Sharers, keys: U8, lateness: Lateness) -> I8:

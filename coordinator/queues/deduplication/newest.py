@@ -1,8 +1,8 @@
-"""The newest rank of each key of the queues with `order_by`.
+"""The newest rank of each key of the queues with `order_by`, and the records of its watched values.
 
-It changes with every event, and a row changed in place would write a page each time. So a record only appends
-its entries to a journal, which is also kept in memory. Once that is full, they move to the table in the order
-of their keys. As in `table`, only a tenant's delivery task queue reads or changes its keys.
+They change with every event, and a row changed in place would write a page each time. So a record only
+appends its entries to a journal, which is also kept in memory. Once that is full, they move to the table in
+the order of their keys. As in `table`, only a tenant's delivery task queue reads or changes its keys.
 """
 
 from __future__ import annotations
@@ -21,13 +21,14 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.store.state.jobs import DropNewest, MoveNewest, Read, Update
-from pubsub_cluster.coordinator.queues.store.state.newest_rows import ENTRY, by_key, intact
+from pubsub_cluster.coordinator.queues.store.state.newest_rows import ENTRY, by_key, intact, split_journal
 from pubsub_cluster.coordinator.runner import Runner, TaskQueue
 from pubsub_cluster.coordinator.steps import Steps
 
 JOURNAL_ENTRIES = 1 << 17  # about 20 MiB; as many again may come while these move
 ROW_ENTRIES_MIN = 16  # what a row of the journal counts as
 STEP_ENTRIES = 2_048  # each may have a page of its own
+VALUE_SIZE_BYTES = 128  # a record of watched values counts as one entry, and one more for each so many bytes
 RETRY_S, FIRST_EXPIRY_S, EXPIRY_S = 1.0, 600, 6 * 3_600
 TASK_QUEUE, EXPIRY_TASK_QUEUE = TaskQueue("sweep", name="newest"), TaskQueue("sweep", name="oldest")
 _NO_ENTRY = bytes(ENTRY.itemsize)
@@ -40,6 +41,7 @@ class _Journal:
     entries: dict[int, bytes] = field(default_factory=dict)
     weight: int = 0
     through: int = 0
+    values: dict[int, bytes] = field(default_factory=dict)
 
 
 class NewestRanks:
@@ -54,13 +56,12 @@ class NewestRanks:
         on_damage: Callable[[int], None],
     ) -> None:
         self._table, self._runner, self._has_moved, self._on_damage = table, runner, has_moved, on_damage
-        data, damaged_count = intact(b"".join([value for _, value in rows]))
+        data, values, damaged_count = split_journal([value for _, value in rows])
         on_damage(damaged_count)
         self._last_number = rows[-1][0] if rows else 0
-        weight = max(
-            len(data) // ENTRY.itemsize, ROW_ENTRIES_MIN * len(rows), JOURNAL_ENTRIES * bool(damaged_count)
-        )
-        self._journal, self._moving = _Journal(by_key(data), weight, self._last_number), _Journal()
+        entry_count = sum([len(value) for _, value in rows]) // ENTRY.itemsize
+        weight = max(entry_count, ROW_ENTRIES_MIN * len(rows), JOURNAL_ENTRIES * bool(damaged_count))
+        self._journal, self._moving = _Journal(by_key(data), weight, self._last_number, values), _Journal()
         self._staged: dict[int, bytes] = {}
         self._staged_rows: dict[int, dict[int, bytes]] = {}
         self._error: StoreError | None = None  # of the latest attempt to move entries
@@ -94,15 +95,21 @@ class NewestRanks:
 
     def find_values(self, keys: list[int]) -> Steps[dict[int, bytes]]:
         """Return the committed `Update.values` of some signed keys; raises `StoreError`."""
-        values = (yield from self._table.read(Read((), 0, valued=keys))).values
-        found = {key: value for key, value in values.items() if value is not None}
-        self._on_damage(len(values) - len(found))  # the key's next value replaces it
+        found: dict[int, bytes] = {}
+        for layer in self._moving.values, self._journal.values:
+            found.update({key: layer[key] for key in keys if key in layer})
+        if self._has_moved and len(found) < len(keys):
+            page = yield from self._table.read(Read((), 0, valued=[one for one in keys if one not in found]))
+            stored = {key: value for key, value in page.values.items() if value is not None}
+            self._on_damage(len(page.values) - len(stored))  # the key's next value replaces it
+            found |= stored
         return found
 
     def stage(self, update: Update) -> None:
         """Let `find` see an update that is about to be written, and number its row."""
+        update.ranks_number = self._last_number + 1
+        self._last_number += 2 if update.values else bool(update.ranks)
         if update.ranks:
-            update.ranks_number = self._last_number = self._last_number + 1
             self._staged_rows[update.ranks_number] = entries = by_key(update.ranks)
             self._staged.update(entries)
 
@@ -116,7 +123,12 @@ class NewestRanks:
             journal.entries.update(entries)
             journal.weight += max(len(entries), ROW_ENTRIES_MIN)
             journal.through = update.ranks_number
-            self._move_if_full()
+        if values := update.values:
+            self._journal.values.update(values)
+            weight = len(values) + sum(map(len, values.values())) // VALUE_SIZE_BYTES
+            self._journal.weight += max(weight, ROW_ENTRIES_MIN)
+            self._journal.through = update.ranks_number + 1
+        self._move_if_full()
 
     def failed(self) -> None:
         """Take back all staged updates."""
@@ -145,17 +157,20 @@ class NewestRanks:
             yield None
             entries = np.frombuffer(b"".join(self._moving.entries.values()), ENTRY)
             yield None
-            order, first = entries["key"].argsort(), 0
-            while first <= len(order):
-                some = entries[order[first : first + STEP_ENTRIES]]
+            order, values = entries["key"].argsort(), self._moving.values
+            yield None
+            names, first = np.sort(np.fromiter(values, np.int64, len(values))), 0
+            while first <= max(len(order), len(names)):
+                some = slice(first, first + STEP_ENTRIES)
+                through = self._moving.through * (some.stop > max(len(order), len(names)))
+                own = [(name, values[name]) for name in names[some].tolist()]
                 try:
-                    is_last = len(some) < STEP_ENTRIES
-                    yield from self._table.run(MoveNewest(some.tobytes(), self._moving.through * is_last))
-                    first, self._error = first + STEP_ENTRIES, None
+                    yield from self._table.run(MoveNewest(entries[order[some]].tobytes(), through, own))
+                    first, self._error = some.stop, None
                 except StoreError as error:
                     self._error = error.detached()
                     yield RETRY_S
-            self._moving = _Journal()
+            self._moving = _Journal(values=values)  # these spare most reads while the same keys change
 
     def _expire(self, now_s: int) -> Steps[None]:
         first: int | None = INT64_MIN

@@ -1,8 +1,9 @@
 """Finds which events change a value that a queue has in `watch`, and what each event gains as `previous`.
 
-Each key has a record for each watched attribute: the value, its hash, and the value before its latest change.
-So an event that repeats the value gains the same `previous`, and alters nothing. Rules read `previous`, so
-this comes before matching. The records are stored with the publication, and not at all if that is refused.
+Each key has a record for each watched attribute: the value's hash, the value, the one before its latest
+change, and the stamp of that change (`key_records`). So an event that repeats the value gains the same
+`previous`, and alters nothing. Rules read `previous`, so this comes before matching. The records are stored
+with the publication, and not at all if that is refused.
 """
 
 from __future__ import annotations
@@ -13,10 +14,11 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.alerts.transitions import seconds_of
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.held_back import find_held_back
-from pubsub_cluster.coordinator.queues.deduplication.key_records import counted_events, names_of
+from pubsub_cluster.coordinator.queues.deduplication.key_records import counted_events, names_of, stamp_of
 from pubsub_cluster.coordinator.queues.deduplication.lateness import find_lateness
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, Watched
 from pubsub_cluster.coordinator.steps import Steps
@@ -26,7 +28,7 @@ from pubsub_cluster.protocol.batch.previous import PREVIOUS
 
 STEP_EVENTS = 2_048
 
-type _Record = Sequence[Any]  # the hash, the value, and the one before it or None
+type _Record = Sequence[Any]
 
 
 def read_watched(alert_state: AlertState, matched: Matched, is_resent: bool = False) -> Steps[Watched]:
@@ -42,7 +44,7 @@ def read_watched(alert_state: AlertState, matched: Matched, is_resent: bool = Fa
         matched, policies, alert_state.newest, now_us, held_back, alert_state.keys_by
     )
     previous: list[dict[str, Any]] = [{} for _ in range(len(matched.matches.offsets) - 1)]
-    changes, written = {}, dict[int, bytes]()
+    changes, written, stamp = {}, dict[int, bytes](), stamp_of(matched, seconds_of(now_us))
     for sharers in policies.sharers.get(tenant_of(matched.publisher), {}).values():
         keys = yield from matched.keys_of(sharers.key)
         own = counted_events(sharers, keys, lateness)
@@ -51,10 +53,12 @@ def read_watched(alert_state: AlertState, matched: Matched, is_resent: bool = Fa
                 (yield from matched.keys_of(attribute)),
                 (yield from matched.values_of(attribute)),
             )
-            is_change = changes[sharers.salt, attribute] = np.zeros(len(keys), np.bool_)
+            stamps, is_change = [0] * len(keys), [False] * len(keys)
             may_fill = not matched.schema.closed or matched.schema.get(f"{PREVIOUS}.{attribute}")
             records: dict[int, _Record] = {}
             for first in range(0, len(own), STEP_EVENTS):
+                if first:
+                    yield None
                 events = own[first : first + STEP_EVENTS]
                 names = names_of(sharers, keys[events], attribute, "values").tolist()
                 stored = yield from alert_state.newest.find_values(list(set(names).difference(records)))
@@ -65,8 +69,12 @@ def read_watched(alert_state: AlertState, matched: Matched, is_resent: bool = Fa
                         if is_resent:
                             continue
                         is_change[event] = record is not None
-                        record = records[name] = hashed, values[event], record[1] if record else None
+                        own_change = (record[1], stamp) if record else (None, 0)
+                        record = records[name] = hashed, values[event], *own_change
                         written[name] = pack_event(record)
-                    if may_fill and record is not None and record[2] is not None:
-                        previous[event][attribute] = record[2]
+                    if record is not None and record[2] is not None:
+                        stamps[event] = record[3]
+                        if may_fill:
+                            previous[event][attribute] = record[2]
+            changes[sharers.salt, attribute] = np.array(stamps, np.int64), np.array(is_change, np.bool_)
     return Watched(previous, changes, written, is_resent)

@@ -80,14 +80,15 @@ class Watched(NamedTuple):
     ----------
     previous : sequence of dict
         What each event gains.
-    changes : mapping of (int, str) to bool[events]
-        By `Sharers.salt` and attribute, the events that change its value.
+    changes : mapping of (int, str) to (int64[events], bool[events])
+        By `Sharers.salt` and attribute: the stamp of its last change in each event's key, or 0, and which
+        events change it.
     records : mapping of int to bytes
         See `Update.values`.
     """
 
     previous: Sequence[Mapping[str, Any]] = ()
-    changes: Mapping[tuple[int, str], npt.NDArray[np.bool_]] = {}
+    changes: Mapping[tuple[int, str], tuple[I8, npt.NDArray[np.bool_]]] = {}
     records: Mapping[int, bytes] = {}
     is_resent: bool = False
 

@@ -1,6 +1,7 @@
 """The stored form of the newest rank of each key, and its statements; see `newest`.
 
-The table also has the records of watched values. They differ in size, and so do not pass through the journal.
+The table also has the records of watched values, which differ in size. In the journal, they have rows of
+their own.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Mapping, Sequence
 
+import msgspec
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U8
@@ -27,6 +29,8 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import insert_rows
 ENTRY = np.dtype([("until", ">u4"), ("check", "<u4"), ("key", "<i8"), ("rank", "<i8")])
 _SIZE = ENTRY.itemsize
 _FOR_EVER = b"\xff" * 4  # as `until`
+_VALUES_ROW = b"\0\0\0\0values"  # as `until`, its first bytes have long passed
+_decode_values = msgspec.msgpack.Decoder(dict[int, bytes]).decode
 
 
 def entries_of(keys: I8, ranks: I8, until_s: int) -> bytes:
@@ -72,10 +76,21 @@ def read_values(connection: sqlite3.Connection, keys: Sequence[int]) -> dict[int
     return {key: unsealed(key, bytes.fromhex(text)[len(_FOR_EVER) :]) for key, text in rows}
 
 
-def write_values(connection: sqlite3.Connection, values: Mapping[int, bytes]) -> None:
-    """Store records of watched values."""
-    rows = [(key, _FOR_EVER + sealed(key, values[key])) for key in sorted(values)]
-    insert_rows(connection, "newest", rows, "(key) DO UPDATE SET value = excluded.value")
+def values_row(values: Mapping[int, bytes]) -> bytes:
+    """Return a row of the journal with records of watched values."""
+    return _VALUES_ROW + sealed(0, msgspec.msgpack.encode(values))
+
+
+def split_journal(rows: Sequence[bytes]) -> tuple[bytes, dict[int, bytes], int]:
+    """Return the intact entries and records of watched values, and how many entries or rows are damaged."""
+    entries, damaged_count = intact(b"".join([row for row in rows if not row.startswith(_VALUES_ROW)]))
+    values: dict[int, bytes] = {}
+    for row in rows:
+        if row.startswith(_VALUES_ROW):
+            packed = unsealed(0, row.removeprefix(_VALUES_ROW))
+            values |= {} if packed is None else _decode_values(packed)
+            damaged_count += packed is None
+    return entries, values, damaged_count
 
 
 def read_journal(connection: sqlite3.Connection) -> list[tuple[int, bytes]]:
@@ -91,6 +106,8 @@ def move(connection: sqlite3.Connection, job: MoveNewest) -> None:
         f"SELECT value, substr(?, 1 + {_SIZE} * key, {_SIZE}) FROM json_each(?)",
         (job.entries, as_json(np.frombuffer(job.entries, ENTRY)["key"].tolist())),
     )
+    rows = [(key, _FOR_EVER + sealed(key, value)) for key, value in job.values]
+    insert_rows(connection, "newest", rows, "(key) DO UPDATE SET value = excluded.value")
     connection.execute("DELETE FROM newest_journal WHERE number <= ?", (job.through,))
 
 

@@ -117,10 +117,10 @@ class Writer:
             self._close_large_batch(update.nonce)
             origins += update.origins
             passed += update.passed
-            if update.values:
-                newest_rows.write_values(self._connection, update.values)
             if update.ranks:
                 ranks.append((update.ranks_number, update.ranks))
+            if update.values:
+                ranks.append((update.ranks_number + 1, newest_rows.values_row(update.values)))
         if ranks:
             insert_rows(self._connection, "newest_journal", ranks)
         self._add_origins(origins, passed)
