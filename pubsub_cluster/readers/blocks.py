@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import compress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -16,6 +17,8 @@ import msgspec
 from pubsub_cluster.base.errors import EventError, PubSubError, error_from_dict
 from pubsub_cluster.language.cells import RowLine
 from pubsub_cluster.language.documents import decode_json, non_finite_remedy
+
+_LINE_REMEDY = "Write one JSON object per line."
 
 
 @dataclass(slots=True)
@@ -61,7 +64,7 @@ class Block:
 
     def numbered(self) -> Iterator[tuple[int, bytes]]:
         """Yield the number and text of each line that is not blank."""
-        return (pair for pair in zip(self.numbers, self.lines, strict=True) if pair[1].strip())
+        return compress(zip(self.numbers, self.lines, strict=True), map(bytes.strip, self.lines))
 
     def entry(self, record_idx: int) -> int | None:
         """Return a record's position in its envelope, if that has several events."""
@@ -128,14 +131,10 @@ def parse_line(line: bytes) -> dict[str, Any] | None:
         raise EventError(
             f"the line is not JSON: {error}",
             seen=line[:80].decode(errors="replace"),
-            remedy=non_finite_remedy(line, error) or "Write one JSON object per line.",
+            remedy=non_finite_remedy(line, error) or _LINE_REMEDY,
         ) from None
     if type(found) is not dict:
-        raise EventError(
-            "the line is not a JSON object",
-            seen=type(found).__name__,
-            remedy="Write one JSON object per line.",
-        )
+        raise EventError("the line is not a JSON object", seen=type(found).__name__, remedy=_LINE_REMEDY)
     return found
 
 
