@@ -29,7 +29,7 @@ from pubsub_cluster.base.tenants import Scope, tenant_key
 from pubsub_cluster.coordinator.access.batch_errors import hide_other_owners
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.activity.ledger import STEP_MATCHES, Ledger
-from pubsub_cluster.coordinator.events.batches import BatchService, plan_of, replies_of
+from pubsub_cluster.coordinator.events.batches import BatchService, Spans, plan_of, replies_of
 from pubsub_cluster.coordinator.events.intake import Intake
 from pubsub_cluster.coordinator.events.linger import HELD_MAX, Linger
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
@@ -382,21 +382,16 @@ class PublishHandler:
 
         Return False if they cannot share a record; nothing has changed then.
         """
-        group, spans, first = [one.publication for one in deliveries], [one.span for one in deliveries], None
-        if group[0].is_watched:
-            if (again := (yield from self.second_match.run(batch, group, spans))) is None:
+        first = None
+        if deliveries[0].publication.is_watched:
+            if (again := (yield from self.second_match.run(batch, *_parts_of(deliveries)))) is None:
                 return False
             batch, first = again
-            group, spans, answered = batch.group, list(batch.spans()), replies_of(batch)
-            for _, reply in answered:
-                if reply.error is not None:
-                    raise reply.error
-            deliveries = [
-                _Delivery(*answered[at], spans[at], one.on_end) for at, one in enumerate(deliveries)
-            ]
-            if group[0].is_dry_run or group[0].is_repeat:
+            deliveries = _with_replies_of(batch, deliveries)
+            if batch.group[0].is_dry_run or batch.group[0].is_repeat:
                 deliveries[0].end(deliveries[0].reply)
                 return True
+        group, spans = _parts_of(deliveries)
         if batch.match_count > STEP_MATCHES and not batch.is_counted:
             yield from self.ledger.count_in_steps(batch)
         # The queues decide and record before listeners hear, because a refused batch must notify nobody.
@@ -410,13 +405,12 @@ class PublishHandler:
         for one in deliveries:
             one.end(msgspec.structs.replace(one.reply, waits_for=record) if record else one.reply)
         if first is not None:
-            self._count_second(batch, answered)
+            self.ledger.add(batch, [one[:2] for one in deliveries], now_s := time.monotonic())
+            with contextlib.suppress(
+                PubSubError
+            ):  # it has no chunk, and may not fit one as the tuner's sample
+                self.release_chunk(batch, now_s)
         return True
-
-    def _count_second(self, batch: OpenBatch, answered: Answered) -> None:
-        self.ledger.add(batch, answered, now_s := time.monotonic())
-        with contextlib.suppress(PubSubError):  # it has no chunk, and may not fit one as the tuner's sample
-            self.release_chunk(batch, now_s)
 
     def _end(
         self,
@@ -504,6 +498,20 @@ class PublishHandler:
         if self._unsent:
             unsent, self._unsent = self._unsent, []
             self.frontend.send_all(unsent)
+
+
+def _parts_of(deliveries: list[_Delivery]) -> tuple[list[Publication], Spans]:
+    return [one.publication for one in deliveries], [one.span for one in deliveries]
+
+
+def _with_replies_of(second: OpenBatch, deliveries: list[_Delivery]) -> list[_Delivery]:
+    """Return deliveries as their second match has made them; raise the error of a reply that is too large."""
+    answered = replies_of(second)
+    for _, reply in answered:
+        if reply.error is not None:
+            raise reply.error
+    spans = second.spans()
+    return [_Delivery(*own, next(spans), one.on_end) for own, one in zip(answered, deliveries, strict=True)]
 
 
 def _with_field(reply: Reply, name: bytes, value: object) -> Reply:

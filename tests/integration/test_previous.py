@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import random
+import sqlite3
 import urllib.request
 from datetime import UTC, datetime
 
@@ -24,6 +25,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.queues.deduplication import newest, planning, watched
 from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.queues.store.outbox_format import StoredRecord
+from pubsub_cluster.coordinator.queues.store.outbox_store import OUTBOX_FILE
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.language.cells import NUMBER, TEXT, Further
 from tests.external.servers import free_ports
@@ -153,6 +155,34 @@ def test_previous_is_right_while_the_journal_moves_across_crashes_and_failed_wri
             cluster.crash()
             cluster.start()
     assert [one.get("previous", {}).get("price") for one in received(client, "all")] == expected
+
+
+def test_values_come_back_from_a_full_backup(tmp_path):
+    with SimulatedCluster(has_tuner=False) as cluster:
+        offer(client := prepared(cluster), 500)
+        client.backup(tmp_path / "backup", full=True)
+        offer(client, 300)
+    with SimulatedCluster(tmp_path / "backup", has_tuner=False) as cluster:
+        (client := cluster.client()).queue_resume_all()
+        offer(client, 450)
+        assert cuts(client) == [(500, 450)]
+
+
+@pytest.mark.parametrize("table", ["newest_journal", "newest"])
+def test_a_damaged_value_is_forgotten_and_never_misread(cluster, table):
+    if table == "newest":
+        cluster.patch.setattr(newest, "JOURNAL_ENTRIES", 1)
+    offer(client := prepared(cluster), "500")
+    cluster.advance(1)
+    cluster.stop()
+    with contextlib.closing(sqlite3.connect(cluster.data_dir / OUTBOX_FILE)) as connection, connection:
+        [(row, value)] = connection.execute(f"SELECT rowid, value FROM {table} WHERE instr(value, x'353030')")
+        connection.execute(
+            f"UPDATE {table} SET value = ? WHERE rowid = ?", (value.replace(b"500", b"900"), row)
+        )
+    cluster.start()
+    offer(client, 450, 400)
+    assert cuts(client) == [(450, 400)]
 
 
 def test_a_batch_that_a_full_queue_refuses_changes_no_value(cluster):
