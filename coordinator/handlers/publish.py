@@ -304,6 +304,9 @@ class PublishHandler:
             self.retained.closed(batch_no)
             self.batches.release(batch)
             return
+        if first.is_watched:  # the tuner must sample the events with their `previous`
+            self.batches.release(batch)
+            batch.chunk_idx = None
         if self.batches.has_audience or first.is_watched or batch.match_count > COUNTED_MATCHES_MAX:
             batch.undelivered_count = len(answered)
             deliveries = [
@@ -319,12 +322,8 @@ class PublishHandler:
         now_s = time.monotonic()
         if not batch.undelivered_count or batch.group[-1] in self._order:  # a large batch's delay is its own
             self.report_latency(now_s - batch.group[0].received_s, now_s)
-        # Deliveries read the publications, and other tenants need the chunk.
-        if first.is_watched:  # the tuner must see the events with their `previous`
-            self.batches.release(batch)
-            batch.chunk_idx = None
-        else:
-            self.release_chunk(batch, now_s)
+        if not first.is_watched:
+            self.release_chunk(batch, now_s)  # deliveries read the publications, and other tenants need it
 
     def _start_deliveries(self, batch: OpenBatch, tenant: str | None, deliveries: list[_Delivery]) -> None:
         """Put publications in their tenant's task queue, each after its publisher's earlier ones."""

@@ -285,7 +285,7 @@ def test_explain_and_a_dry_run_see_previous_and_change_nothing(cluster):
 def test_listeners_and_counters_get_each_match_once(cluster):
     client = prepared(cluster)
     client.subscribe("price > 0", id="any", owner="bob")
-    with client.listen("ann") as listener:
+    with client.listen("ann", timeout_s=5) as listener:
         offer(client, 500, 400)
         assert next(iter(listener)).event == {"id": 7, "price": 400, "previous": {"price": 500}}
     offer(client, 400, id=8)
