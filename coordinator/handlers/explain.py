@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Iterable, Sequence
 from datetime import datetime
@@ -11,7 +12,7 @@ from zoneinfo import ZoneInfo
 import numpy as np
 
 from pubsub_cluster.alerts.transitions import Now
-from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.errors import EventError, ProtocolError
 from pubsub_cluster.base.limits import INT64_MIN, Limits
 from pubsub_cluster.base.tenants import Scope, unqualified
 from pubsub_cluster.coordinator.handlers.queues import is_visible
@@ -80,13 +81,18 @@ def time_of(durable: DurableService, at_us: int | None) -> Now:
     return Now(at_us, now.latest_us, now.running_us + (0 if now.at_us == INT64_MIN else at_us - now.at_us))
 
 
-def trial(durable: DurableService, facts: RuleFacts, tenant: str, event: Payload, now: Now) -> Steps[Matched]:
+def trial(
+    durable: DurableService, facts: RuleFacts, tenant: str, event: Payload, now: Now, limits: Limits
+) -> Steps[Matched]:
     """Return a valid event as the queues would get it, with its `previous`; raises `StoreError`."""
     matched = facts.trial(tenant, event, now.at_us)
     watched = yield from read_watched(durable.alert_state, matched)
     if any(watched.previous):
         documents = documents_with_previous(event.header, event.buffers, 0, watched.previous)
-        matched = facts.trial(tenant, payload_from_documents(event.header["format"], documents), now.at_us)
+        with contextlib.suppress(EventError):  # it would be published without
+            matched = facts.trial(tenant, read_event(documents, matched.schema, limits), now.at_us)
+            return matched._replace(watched=watched)
+        watched = watched._replace(previous=[{}])
     return matched._replace(watched=watched)
 
 

@@ -146,7 +146,9 @@ class Explain(Request[replies.Explained], frozen=True):
         if self.at is not None and not parts.batches.clock.is_injected:  # nothing can be published then
             return explain.NO_QUEUES
         now = explain.time_of(parts.durable, self.at)
-        matched = yield from explain.trial(parts.durable, parts.rule_facts, scope.tenant, event, now)
+        matched = yield from explain.trial(
+            parts.durable, parts.rule_facts, scope.tenant, event, now, registry.limits
+        )
         return (yield from explain.explain(parts.durable, scope, matched, row, self.holds, now))
 
 
@@ -158,7 +160,9 @@ class Previous(Request[replies.Result[dict[str, Any]]], frozen=True):
         parts, registry = call.parts, call.parts.registry
         event = explain.read_event(call.message.buffers, registry.schema, registry.limits)
         now, tenant = explain.time_of(parts.durable, None), call.who.scope.tenant
-        matched = yield from explain.trial(parts.durable, parts.rule_facts, tenant, event, now)
+        matched = yield from explain.trial(
+            parts.durable, parts.rule_facts, tenant, event, now, registry.limits
+        )
         return {"result": decode_json(as_json(matched.watched.previous[0]))}
 
 

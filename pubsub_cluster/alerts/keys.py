@@ -89,12 +89,12 @@ def _of_path(
     if header["format"] == "columns":
         views = [view for view in column_views(header, buffers) if view.name == attribute]
         if len(views) > 1:  # it has cells
-            return _of_values(column_values(header, buffers, refused, path, as_key=True), spelling)
+            return keys_of_values(column_values(header, buffers, refused, path, as_key=True), spelling)
         keys = _of_column(views[0], path, spelling) if views else np.zeros(header["event_count"], np.uint64)
         keys[list(refused)] = 0
         return keys
     values = row_values(header, buffers, refused, path, as_key=True)
-    return _of_values(values, spelling)
+    return keys_of_values(values, spelling)
 
 
 def _of_column(view: ColumnView, path: Path, spelling: Spelling) -> U8:
@@ -103,7 +103,7 @@ def _of_column(view: ColumnView, path: Path, spelling: Spelling) -> U8:
     elif view.time is not None:
         keys = _of_texts(*encode_texts(iso_texts(view.values, view.time)), _TEXT)
     elif view.type in ("bool", "float64"):
-        keys = _of_values(
+        keys = keys_of_values(
             view.values.astype(np.bool_ if view.type == "bool" else np.float64).tolist(), spelling
         )
     else:
@@ -111,7 +111,8 @@ def _of_column(view: ColumnView, path: Path, spelling: Spelling) -> U8:
     return of_events(view, path, keys)
 
 
-def _of_values(values: list[Any], spelling: Spelling) -> U8:
+def keys_of_values(values: list[Any], spelling: Spelling = Spelling.AS_INTEGER) -> U8:
+    """Return the hash of each value; 0 if it can be no key."""
     kinds = set(map(type, values))
     if kinds == {str}:
         return _of_strings(*encode_texts(values), spelling)
@@ -131,7 +132,7 @@ def _of_values(values: list[Any], spelling: Spelling) -> U8:
             texts[at] = str(value)
         elif type(value) is int and INT64_MIN <= value <= INT64_MAX:
             integers[at] = value
-        elif type(value) in (int, float, bool):
+        elif type(value) in (int, float, bool) and value == value:  # NaN is a missing value
             others[at] = hex(value) if type(value) is int else repr(value)
     keys = np.zeros(len(values), np.uint64)
     keys[list(integers)] = _of_integers(np.array(list(integers.values()), np.int64), spelling)
@@ -154,7 +155,7 @@ def _of_strings(offsets: I8, data: bytes, spelling: Spelling) -> U8:
     if len(at):
         spans = zip(at.tolist(), offsets[at].tolist(), offsets[at + 1].tolist(), strict=True)
         if found := {one: int(text[0]) for one, *span in spans if (text := _DECIMAL.fullmatch(data, *span))}:
-            keys[list(found)] = _of_values(list(found.values()), spelling)
+            keys[list(found)] = keys_of_values(list(found.values()), spelling)
     return keys
 
 

@@ -106,6 +106,7 @@ def samples(cluster, size, is_one_batch, folder):
     yield "subscribe", partial(client.subscribe, "n = 1", id="new")
     yield "update", partial(client.update, "new", "n = 2")
     yield "explain", partial(client.explain, "r0", {"all": 1, "id": 0})
+    yield "previous", partial(client.explain_previous, {"all": 1, "id": 0})
     yield "describe", partial(client.describe, "new")
     yield "unsubscribe", partial(client.unsubscribe, "new")
     yield "apply", partial(client.apply, "s", rules[1:])

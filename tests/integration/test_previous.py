@@ -157,6 +157,46 @@ def test_previous_is_right_while_the_journal_moves_across_crashes_and_failed_wri
     assert [one.get("previous", {}).get("price") for one in received(client, "all")] == expected
 
 
+@pytest.mark.parametrize("as_columns", [False, True])
+def test_nan_is_neither_a_value_nor_a_key(cluster, as_columns):
+    ids, prices = [7.0, 7.0, 7.0, np.nan, np.nan], [100.0, np.nan, 50.0, 100.0, 50.0]
+    rows = [{"id": id, "price": price} for id, price in zip(ids, prices, strict=True)]
+    (client := prepared(cluster)).publish(
+        {"id": np.array(ids), "price": np.array(prices)} if as_columns else rows
+    )
+    assert cuts(client) == [(100, 50)]
+
+
+def test_another_spelling_of_a_cell_is_no_change(cluster):
+    offer(client := prepared(cluster), 30, 19.9)
+    cells = {"id": np.array([7]), "price": np.array([19.9]), Further("price", TEXT): np.array(["19.90"])}
+    assert client.publish(cells).match_count == 1
+    assert cuts(client) == [(30, 19.9)]
+
+
+def test_values_are_forgotten_once_no_queue_watches_them(cluster):
+    offer(client := prepared(cluster), 1_000)
+    client.queue_put("other", key="id", watch=["stock", "price"])
+    client.queue_put("cuts", watch=None)
+    client.queue_put("cuts", watch="price")
+    offer(client, 500)
+    client.queue_delete("other")
+    client.queue_put("cuts", watch=None)
+    offer(client, 50)
+    client.queue_put("cuts", watch="price")
+    offer(client, 55, 40)
+    assert cuts(client) == [(1_000, 500), (55, 40)]
+
+
+def test_a_queue_that_a_backup_restores_watches_its_values(cluster, tmp_path):
+    (client := prepared(cluster)).backup(tmp_path / "backup", full=False)
+    client.unsubscribe("cut")
+    client.queue_delete("cuts")
+    client.restore(tmp_path / "backup")
+    offer(client, 500, 400)
+    assert cuts(client) == [(500, 400)]
+
+
 def test_values_come_back_from_a_full_backup(tmp_path):
     with SimulatedCluster(has_tuner=False) as cluster:
         offer(client := prepared(cluster), 500)
@@ -268,6 +308,7 @@ def test_nothing_is_refused_for_growing_beyond_a_limit():
         client.subscribe("full = TRUE", id="full")
         client.publish({"id": np.arange(250), "price": np.full(250, 500)})
         assert client.publish({"id": np.arange(250), "price": np.full(250, 400)}).match_count == 250
+        assert client.explain("full", {"id": 7, "price": 300, "full": True})
         assert offer(client, 300, full=True).ids_of(0) == ["full"]
 
 

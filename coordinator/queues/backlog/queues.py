@@ -88,6 +88,8 @@ class Definition(msgspec.Struct, frozen=True):
         It may have state from 0.8.0 or earlier, which hashed 7 and "7" apart; see `Spelling`.
     shared_salt : (int, int) or None
         The `key_changes` at which it took over the `salt` of a queue with the same key, and that salt.
+    watch_tokens : tuple of (str, str)
+        For each watched attribute, what names its stored values. They count only while some queue watches it.
     """
 
     number: int
@@ -114,6 +116,7 @@ class Definition(msgspec.Struct, frozen=True):
     is_key_ttl_chosen: bool = False
     has_split_keys: bool = True
     shared_salt: tuple[int, int] | None = None
+    watch_tokens: tuple[tuple[str, str], ...] = ()
 
     @property
     def salt(self) -> int:
@@ -152,8 +155,16 @@ class Definition(msgspec.Struct, frozen=True):
             # It has never had this key, so none of its old alerts can count again.
             salts = (one.salt for one in others if one.settings.key == settings.key)
             shared_salt = next(((self.key_changes, salt) for salt in salts), shared_salt)
+        source = settings.key, settings.order_by
+        watched = dict(
+            pair
+            for one in others
+            if (one.settings.key, one.settings.order_by) == source
+            for pair in one.watch_tokens
+        )
         return msgspec.structs.replace(
             self,
+            watch_tokens=tuple((one, watched.get(one) or secrets.token_hex(8)) for one in settings.watched),
             shared_salt=shared_salt,
             order_token=token,
             has_indexed_alarms=is_indexed,

@@ -52,6 +52,7 @@ class Sharers(NamedTuple):
     key: Key
     salt: int
     queues: dict[tuple[str, ...], list[int]]
+    tokens: dict[str, str]  # see `Definition.watch_tokens`
 
     @property
     def first_queue(self) -> int:
@@ -94,9 +95,10 @@ class QueuePolicies(Policies):
             if settings.key is not None and (settings.notify_new or settings.watch):
                 salt = stable_hash(totals.secret, queue.tenant, settings.key, settings.order_by)
                 sharers = self.sharers.setdefault(queue.tenant, {}).setdefault(
-                    salt, Sharers(settings.key, salt, {})
+                    salt, Sharers(settings.key, salt, {}, {})
                 )
                 sharers.queues.setdefault(settings.watched, []).append(queue.number)
+                sharers.tokens.update(queue.defined.watch_tokens)
             if settings.key is not None and settings.order_by is not None:
                 self.order[slot] = salt = stable_hash(totals.secret, queue.tenant, queue.defined.order_token)
                 is_marked = queue.defined.order_token.startswith(MARKED_ORDER)

@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from pubsub_cluster.alerts.keys import keys_of_values
 from pubsub_cluster.alerts.transitions import seconds_of
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
@@ -48,11 +49,8 @@ def read_watched(alert_state: AlertState, matched: Matched, is_resent: bool = Fa
     for sharers in policies.sharers.get(tenant_of(matched.publisher), {}).values():
         keys = yield from matched.keys_of(sharers.key)
         own = counted_events(sharers, keys, lateness)
-        for attribute in dict.fromkeys([one for watched in sharers.queues for one in watched]):
-            hashes, values = (
-                (yield from matched.keys_of(attribute)),
-                (yield from matched.values_of(attribute)),
-            )
+        for attribute, token in sharers.tokens.items():
+            values = yield from matched.values_of(attribute)
             stamps, is_change = [0] * len(keys), [False] * len(keys)
             may_fill = not matched.schema.closed or matched.schema.get(f"{PREVIOUS}.{attribute}")
             records: dict[int, _Record] = {}
@@ -60,10 +58,12 @@ def read_watched(alert_state: AlertState, matched: Matched, is_resent: bool = Fa
                 if first:
                     yield None
                 events = own[first : first + STEP_EVENTS]
-                names = names_of(sharers, keys[events], attribute, "values").tolist()
+                names = names_of(sharers, keys[events], attribute, token).tolist()
                 stored = yield from alert_state.newest.find_values(list(set(names).difference(records)))
                 records.update(zip(stored, map(DECODERS["msgpack"], stored.values()), strict=True))
-                for event, name, hashed in zip(events.tolist(), names, hashes[events].tolist(), strict=True):
+                # Not `keys_of`, for which the cells 19.9 and 19.90 differ.
+                hashes = keys_of_values([values[event] for event in events.tolist()]).tolist()
+                for event, name, hashed in zip(events.tolist(), names, hashes, strict=True):
                     record = records.get(name)
                     if hashed and (record is None or record[0] != hashed):  # no value leaves it as it is
                         if is_resent:
