@@ -27,7 +27,8 @@ FORM_FIELDS_MAX = 10_000
 _REGISTRY_JSON = re.compile(rb'\0(?!\0{4}).{4}[\s\[]*+\{\s*+["}]', re.DOTALL)
 _REGISTRY_PREFIX = re.compile(rb"\0.{0,4}", re.DOTALL)
 _PAYLOAD_FORM = re.compile(rb"payload=(%7B|\{)", re.IGNORECASE)
-_FORM = re.compile(rb"[\w.%+*~-][\w.%+*~\[\]-]*+=\S*+\s*+")
+is_form = re.compile(rb"[\w.%+*~-][\w.%+*~\[\]-]*+=\S*+\s*+").fullmatch
+"""Whether a body can be a form. Its content type does not tell: `curl -d` gives it to JSON."""
 
 
 def is_registry_json(head: bytes) -> bool:
@@ -49,11 +50,6 @@ def without_registry_prefixes(chunks: Iterable[bytes]) -> Iterator[bytes]:
 def is_payload_form(head: bytes) -> bool:
     """Return whether a form starts with JSON in the field ``payload``, as GitHub and Slack send it."""
     return _PAYLOAD_FORM.match(head) is not None
-
-
-def is_form(body: bytes) -> bool:
-    """Return whether a body can be a form. Its content type does not tell: `curl -d` gives it to JSON."""
-    return _FORM.fullmatch(body) is not None
 
 
 def form_line(form: bytes) -> bytes:
