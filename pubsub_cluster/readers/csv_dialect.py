@@ -82,7 +82,7 @@ def detect_dialect(sample: bytes, options: ReadOptions) -> CsvDialect:
     EventError
         The sample has no row that could be the header.
     """
-    text = sample.decode(errors="replace")
+    text = sample.decode(errors="replace").replace("\0", "")  # rows with zeros are refused later
     if len(sample) >= SAMPLE_SIZE_BYTES:
         text = text[: text.rfind("\n") + 1] or text
     separator, header_line = options.separator, options.header_line

@@ -110,9 +110,9 @@ class ReadOptions:
                 seen=self.encoding,
                 remedy="Use a name such as utf-8, cp1251 or shift_jis.",
             ) from None
-        if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n'):
+        if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n\0'):
             raise CallerError(
-                "invalid separator", seen=self.separator, limit="one character, not a quote or line end"
+                "invalid separator", seen=self.separator, limit="one character, not a quote, line end or NUL"
             )
         if self.quotes not in (None, "double", "backslash", "none"):
             raise CallerError("invalid style of quotes", seen=self.quotes, limit="double, backslash or none")

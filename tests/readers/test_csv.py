@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import Schema
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.cells import ALL_READINGS
 from pubsub_cluster.readers.formats import csv_arrow, csv_rows
 from tests.readers.reading import Read
@@ -145,3 +146,23 @@ def test_each_column_has_its_own_marks(text: str, values: list[Any], message: st
 def test_repeated_column_names_are_numbered() -> None:
     read = Read("a,a,a_2\n1,2,3\n", "e.csv")
     assert read.events == [{"a": 1, "a_3": 2, "a_2": 3}] and "'a_3'" in read.notes
+
+
+@pytest.mark.parametrize("zero_count", [1, 8, 512])
+@pytest.mark.parametrize("row_count", [1, 3, 50_000])
+@pytest.mark.parametrize(("before", "after"), [("", ""), ("", "2,y\n3,z\n"), ("2,y", ""), ("2,", "y\n3,z\n")])
+def test_a_row_with_zero_bytes_is_bad(zero_count: int, row_count: int, before: str, after: str) -> None:
+    read = Read("a,b\n" + "1,x\n" * row_count + before + "\0" * zero_count + after)
+    assert read.events == [{"a": 1, "b": "x"}] * row_count + [{"a": 3, "b": "z"}] * bool(after)
+    assert [each.line for each in read.bad] == [row_count + 2] and "the row has zero bytes" in read.errors
+
+
+@pytest.mark.parametrize("zero_count", [8, 512, 1 << 20])
+def test_zero_bytes_do_not_become_part_of_a_name(zero_count: int) -> None:
+    read = Read("\0" * zero_count + PLAIN)
+    assert not read.events and "the header has zero bytes" in read.errors
+
+
+def test_a_zero_byte_is_no_separator() -> None:
+    with pytest.raises(CallerError, match="invalid separator"):
+        Read("a\0b\n1\0x\n", separator="\0")

@@ -33,6 +33,7 @@ ARROW_SIZE_BYTES_MIN = 1 << 17
 HEADER_SIZE_BYTES_MAX = 1 << 20
 """The header ends within so many bytes of the start."""
 _QUOTES_REMEDY = "Correct the quotes, or name their style with --quotes double, backslash or none."
+_ZEROS_REMEDY = "A crash leaves them in place of lost data. Restore it, remove them, or check --encoding."
 
 
 def is_table(head: bytes) -> bool:
@@ -72,10 +73,11 @@ def _may_be_cut(dialect: CsvDialect, head: bytes) -> bool:
 def checked_dialect(source: Source) -> CsvDialect:
     """Return the dialect, or raise `EventError` if the header cannot name the columns."""
     dialect = dialect_of(source)
-    head = source.stream.head(bool)
-    lines = head.split(b"\n", dialect.data_line - 1)[: dialect.data_line - 1]
+    lines = source.stream.head(bool).split(b"\n", dialect.data_line - 1)[: dialect.data_line - 1]
     if (idx := invalid_line(b"\n".join(lines))) is not None:
         raise source.not_text(f"line {idx + 1}")
+    if any(b"\0" in line for line in lines):
+        raise EventError("the header has zero bytes in or above it", remedy=_ZEROS_REMEDY)
     check_header(source, dialect)
     return dialect
 
@@ -176,7 +178,7 @@ class CsvParser:
         first_line, self._line = self._line, self._line + stop
         self._open_row = "".join(lines[stop:]).encode(errors="surrogateescape")
         self._rule_out(whole[: len(whole) - len(self._open_row)])
-        needs_look = invalid_line(whole) is not None or self._may_lose_phrase(whole)
+        needs_look = self._needs_look(whole)
         may_be_cut = self._source.holds_rules and self._source.lacks_line_end
         for row in rows:
             line = first_line + row.start
@@ -194,7 +196,7 @@ class CsvParser:
         whole, quotes = self._open_row + text, self._splitter.quotes
         if (quotes == "none" and b'"' in whole) or (quotes == "backslash" and b"\\" in whole):
             return None
-        if not text or invalid_line(whole) is not None or self._may_lose_phrase(whole):
+        if not text or self._needs_look(whole):
             return None
         found = read_table(whole, self._line, self._dialect, table.cells)
         if found is None or self._joins_rows(whole, found.numbers, found.next_line):
@@ -223,18 +225,22 @@ class CsvParser:
         if b"\\" in text and re.search(rb'\\["\\\n%b]' % re.escape(self._dialect.separator.encode()), text):
             self._ruled_out.add("backslash")
 
+    def _needs_look(self, text: bytes) -> bool:
+        return b"\0" in text or invalid_line(text) is not None or self._may_lose_phrase(text)
+
     def _error(self, row: Parsed, lines: list[str], first_line: int) -> EventError | None:
         text, fault = "".join(lines[row.start : row.stop]), row.fault
+        span = f"the row up to line {first_line + row.stop - 1}"
+        what = "the row" if row.stop == row.start + 1 else span
+        if "\0" in text:
+            return EventError(f"{what} has zero bytes", remedy=_ZEROS_REMEDY)
         if invalid_line(text.encode(errors="surrogateescape")) is not None:
-            return self._source.not_text(
-                "the row" if row.stop == row.start + 1 else f"the row up to line {first_line + row.stop - 1}"
-            )
+            return self._source.not_text(what)
         if not fault and self._may_lose_phrase(text.encode()):
             fault = "its quotes may be part of the expression"
         if not fault:
             return None
-        condition = f"the row up to line {first_line + row.stop - 1} is not valid CSV: {fault}"
-        return EventError(condition, seen=text[:80], remedy=_QUOTES_REMEDY)
+        return EventError(f"{span} is not valid CSV: {fault}", seen=text[:80], remedy=_QUOTES_REMEDY)
 
     def _may_lose_phrase(self, text: bytes) -> bool:
         """Return whether a rule has quotes that no spreadsheet would add, as around a search's phrase."""

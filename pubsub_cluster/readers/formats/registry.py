@@ -22,7 +22,8 @@ from pubsub_cluster.readers.source import Format, Source
 JSON = Format("json", json_text.is_documents, json_text.read_documents)
 NDJSON = Format("ndjson", json_text.is_lines, json_text.read_lines)
 CSV = Format("csv", csv_rows.is_table, csv_rows.read_csv)
-XLSX = Format("xlsx", workbook.is_workbook, workbook.read_workbook, is_binary=True)
+# The `Unpacker` opens every zip archive but a workbook.
+XLSX = Format("xlsx", lambda head: head.startswith(b"PK\x03\x04"), workbook.read_workbook, is_binary=True)
 _formats = {
     "xlsx": XLSX,
     "parquet": Format("parquet", columnar.is_parquet, columnar.read_parquet, is_binary=True),
@@ -57,7 +58,7 @@ _UNSUPPORTED_TEXT = {
 }
 _CONTROL = re.compile(rb"[\x00-\x08\x0e-\x1a]")
 _CONTROL_SHARE_MAX = 0.04
-_HOLE = re.compile(rb"\0{16,}")  # a crash leaves such a run among the lines of a text file
+_HOLE = re.compile(rb"\0{4,}|\n\0+")  # a crash leaves such runs in a text file; UTF-32 has runs of three
 
 
 def register_format(added: Format) -> None:
@@ -84,11 +85,11 @@ def choose_format(source: Source, choose_text: Callable[[Source], Format]) -> Fo
         if each.is_binary and each.detect(source.head):
             return each
     _refuse(source.head, _UNSUPPORTED_BINARY)
-    start = source.head[:4096]
+    head, start = source.head, source.head.lstrip(b"\0")[:4096]
     start = _HOLE.sub(b"", start) if b"\n" in start else start
-    if not source.options.encoding and encoding_of(start) == "utf-8" and not is_unmarked_utf16(start):
+    if not source.options.encoding and encoding_of(head) == "utf-8" and not is_unmarked_utf16(head):
         is_binary = len(_CONTROL.findall(start)) > max(_CONTROL_SHARE_MAX * len(start), 2)
-        if is_binary and start.strip(b"\0") and not NDJSON.detect(source.head):
+        if is_binary and not NDJSON.detect(head):
             raise UnsupportedFormatError("binary data", "Convert it. If it is text, name its --encoding.")
     source.decode()
     return choose_text(source)
@@ -97,7 +98,6 @@ def choose_format(source: Source, choose_text: Callable[[Source], Format]) -> Fo
 def event_text_format(source: Source) -> Format:
     """Choose among the text formats for events. The file's name decides only where its content does not."""
     options, is_csv_name = source.options, source.suffix in (".csv", ".tsv")
-    # A log that was truncated while it was open starts with zeros.
     if not source.head.strip(b"\0").strip():
         return NDJSON
     for line_count in (1, 2):
