@@ -96,7 +96,8 @@ class Source:
         head = text.head(self._is_enough)
         if head.startswith(codecs.BOM_UTF8):
             text.read(len(codecs.BOM_UTF8))
-        chunks = text.chunks()
+        # A crash, or truncating an open log, leaves zeros that may outgrow the head and the longest line.
+        chunks = (chunk if any(chunk[:16]) else b"\0" + chunk.lstrip(b"\0") for chunk in text.chunks())
         if head.count(b"\r") > head.count(b"\n") and re.match(rb"[^\r\n]*+\r++(?!\n)", head):
             chunks = (chunk.replace(b"\r\n", b"\n").replace(b"\r", b"\n") for chunk in chunks)
         self.stream = Stream(chunks)

@@ -110,6 +110,14 @@ def test_a_run_of_zeros_does_not_make_a_log_binary(before: int) -> None:
     assert ([event["program"] for event in read.events], read.errors) == (["sshd"] * (before + 5), "")
 
 
+@pytest.mark.parametrize("zero_count", [4_080, 1 << 20, 20_000_000])
+@pytest.mark.parametrize("before", [0, 1])
+def test_a_long_run_of_zeros_costs_no_line(before: int, zero_count: int) -> None:
+    line = b"Mar  5 10:00:00 web1 sshd[7]: Failed password\n"
+    read, clean = Read(line * before + bytes(zero_count) + line), Read(line * (before + 1))
+    assert (read.events, read.numbers, read.errors) == (clean.events, clean.numbers, "")
+
+
 @pytest.mark.parametrize("data", [b"DATA" + bytes(300), bytes(range(32)) * 9 + bytes(300)])
 def test_binary_data_with_a_run_of_zeros_is_refused(data: bytes) -> None:
     assert "binary data" in Read(data).errors

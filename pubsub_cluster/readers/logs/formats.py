@@ -30,7 +30,6 @@ _XML_HEAD = re.compile(rb"\s*+(?:Record \d+\s*+)?(?:<[^<>]*+>\s*+){0,8}?<Event(?
 _XML_START, _XML_END = re.compile(EVENT_START.pattern.encode()), EVENT_END.encode()
 _AUSEARCH_SEPARATORS = ("----", "time->")
 _DETECTION_LINES = 3
-"""A log may begin with a partial line or a banner."""
 
 
 def _read_evtx(source: Source) -> Iterator[Block]:
@@ -105,12 +104,11 @@ def _syslog_line(line: str) -> Event:
 
 
 def _has_program(line: str) -> bool:
-    found = syslog.header(line)
-    return bool(found and found["program"])
+    return bool((found := syslog.header(line)) and found["program"])
 
 
 def _starts_with(fits: Callable[[str], Any], head: bytes) -> bool:
-    lines = head.lstrip().split(b"\n", _DETECTION_LINES)[:_DETECTION_LINES]
+    lines = head.replace(b"\0", b"").lstrip().split(b"\n", _DETECTION_LINES)[:_DETECTION_LINES]
     return not lines[0].startswith((b"{", b"[")) and any(
         fits(line.decode(errors="replace")) for line in lines
     )
