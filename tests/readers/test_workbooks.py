@@ -9,6 +9,7 @@ import warnings
 import zipfile
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
+from itertools import zip_longest
 from typing import Any
 
 import openpyxl
@@ -361,3 +362,32 @@ def test_units_and_a_tall_cell_beside_the_table_are_no_part_of_the_header() -> N
     assert Read(merged(rows, "A1:A2")).events == [{"item": "a", "fee": 20}, {"item": "b", "fee": 30}]
     rows = [["item", "fee", "Draft"], *[["a", 20]] * 5]
     assert Read(merged(rows, "C1:C6")).events == [{"item": "a", "fee": 20}] * 5
+
+
+@pytest.mark.parametrize("header_line", [None, 1, 2])
+@pytest.mark.parametrize("key", [1, "k"])
+@pytest.mark.parametrize(
+    ("header", "ranges"),
+    [
+        ([["id", "Address"], [None, "city", "street"]], ["B1:C1"]),
+        ([["id", "Home"], [None, "Address"], [None, "city", "street"]], ["B1:C1", "B2:C2"]),
+        ([["id", "name", "Address"], [None, None, "city", "street"]], ["C1:D1"]),
+        ([["Address", None, "id"], ["city", "street"]], ["A1:B1"]),
+    ],
+)
+def test_a_name_beside_a_group_need_not_be_merged(
+    header: list[list[Any]], ranges: list[str], key: Any, header_line: int | None
+) -> None:
+    values = {"id": key, "name": "Ann", "city": "Oslo", "street": "Elm St"}
+    event = {b or a: values[b or a] for a, b in zip_longest(header[0], header[-1])}
+    read = Read(merged([*header, *[[*event.values()]] * 2], *ranges), header_line=header_line)
+    assert (read.events, read.errors) == ([event] * 2, "")
+
+
+def test_a_wide_cell_alone_joins_no_rows() -> None:
+    rows: list[list[Any]] = [["Report", None, None, 2027], ["a", "b", "c"], [1, 2, 3], [1, 2, 3]]
+    assert Read(merged(rows, "A1:C1")).events == [{"a": 1, "b": 2, "c": 3}] * 2
+    rows = [["Report"], [None, "b", "c"], [0, 2, 3], [1, 2, 3]]  # an index has no name
+    assert Read(merged(rows, "A1:C1")).events == [{"b": 2, "c": 3}] * 2
+    rows = [["id", "name"], [None, "Ann"], [2, "Bo"]]
+    assert Read(merged(rows, "B1:C1")).events == [{"name": "Ann"}, {"id": 2, "name": "Bo"}]

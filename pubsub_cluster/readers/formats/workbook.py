@@ -11,7 +11,7 @@ import zipfile
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import cached_property
-from itertools import chain, islice
+from itertools import chain, count, islice
 from typing import TypeAlias
 
 from pubsub_cluster.base.errors import EventError
@@ -40,11 +40,6 @@ Choice: TypeAlias = Callable[[list["Sheet"]], tuple["Sheet", list["Sheet"]]]
 
 class _Uncomputed(str):
     """A formula without a stored result."""
-
-
-def is_workbook(head: bytes) -> bool:
-    """Return whether a file is a zip archive; the `Unpacker` opens all but workbooks."""
-    return head.startswith(b"PK\x03\x04")
 
 
 def read_workbook(source: Source, choose: Choice | None = None) -> Iterator[Block]:
@@ -101,17 +96,16 @@ class Sheet:
     def dialect(self) -> CsvDialect | None:
         """The layout of its table; None if it is empty."""
         header_line = self._source.options.header_line
-        tall = {(top, last) for (top, _), last in self._last_rows.items() if 0 < last - top < HEADER_ROWS_MAX}
-        start = min(
-            (top for top, last in tall if top <= (header_line or 1) <= last), default=header_line or 1
-        )
-        below = (row for row in self._rows(is_sample=True) if row[0] >= start)
-        rows = list(islice(below, SAMPLE_ROWS))
-        if not rows:
+        first = header_line or 1
+        near = (row for row in self._rows(is_sample=True) if row[0] > first - HEADER_ROWS_MAX)
+        rows = list(islice(near, SAMPLE_ROWS))
+        tall = {(top, last) for top, last in self._spans(dict(rows)) if 0 < last - top < HEADER_ROWS_MAX}
+        start = min((top for top, last in tall if top <= first <= last), default=first)
+        if not (rows := [row for row in rows if row[0] >= start]):
             return None
         # Unused columns are left out, so that a distant cell costs no more than a near one.
         used = sorted({column for _, cells in rows for column in cells})
-        table = [Row(line, line + 1, [_trimmed(cells.get(at, "")) for at in used]) for line, cells in rows]
+        table = [Row(line, line + 1, [cells.get(at, "").strip() for at in used]) for line, cells in rows]
         # Numbers that are stored as text are written as in their author's locale, like those between `;`.
         found = dialect_of_rows(table, ";", has_header_first=header_line is not None)
         spans = dict(sorted(one for one in tall if one[0] <= found.header_line))
@@ -122,6 +116,17 @@ class Sheet:
         sample = [[cells[i] for i in kept] for cells in found.sample]
         return replace(found, columns=tuple(found.columns[i] for i in kept), sample=sample)
 
+    def _spans(self, rows: dict[int, dict[int, str]]) -> Iterator[tuple[int, int]]:
+        """Yield the first and last row of each merged cell, and of names that stand alone beside a group."""
+        yield from ((top, last) for (top, _), last in self._last_rows.items())
+        grouped = {top for (top, _), last in self._last_rows.items() if top == last and top in rows}
+        for top in grouped:
+            names = rows.get(last := next(line for line in count(top) if line not in grouped), {}).keys()
+            lone = {at for at in rows[top] if (top, at) not in self._last_rows}
+            has_values = any(lone & cells.keys() for line, cells in rows.items() if line > last)
+            if has_values and lone.isdisjoint(names) and names - rows[top].keys():
+                yield top, last
+
     @cached_property
     def _last_rows(self) -> dict[tuple[int, int], int]:
         return self._book.last_merged_rows(self._part)
@@ -131,8 +136,7 @@ class Sheet:
         if (dialect := self.dialect) is None:
             return
         check_header(self._source, dialect)
-        table, width = TableRows(self._source, dialect), len(dialect.columns)
-        columns = set(self._columns)
+        table, columns = TableRows(self._source, dialect), set(self._columns)
         rows: NumberedRows = []
         size_bytes = 0
         for line, filled in self._rows(is_sample=False):
@@ -149,7 +153,7 @@ class Sheet:
             cells = [filled.get(at) or self._merged.get(at, (0, ""))[1] for at in self._columns]
             if self._is_computed(cells, line, dialect) and table.fits(cells, line):
                 rows.append((line, cells))
-                size_bytes += width + sum(map(len, cells))
+                size_bytes += len(cells) + sum(map(len, cells))
             if len(rows) >= 2 * SAMPLE_CELLS or size_bytes > LINE_SIZE_BYTES_MAX:
                 yield from table.blocks(rows)
                 rows, size_bytes = [], 0
@@ -254,7 +258,3 @@ def _reference(line: int, column: int) -> str:
         column, letter_idx = divmod(column - 1, 26)
         letters = chr(ord("A") + letter_idx) + letters
     return f"{letters}{line}"
-
-
-def _trimmed(cell: str) -> str:
-    return cell.strip() if type(cell) is str else cell
