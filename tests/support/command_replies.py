@@ -4,7 +4,7 @@ from pubsub_cluster.protocol.messages import Op
 
 READS = {
     Op.HELLO, Op.PING, Op.WHOAMI, Op.DESCRIBE, Op.LIST, Op.SETS, Op.SAMPLE, Op.SEARCH, Op.HISTORY, Op.TAIL,
-    Op.STATUS, Op.STATS, Op.JOB, Op.CHANGES, Op.ROWS, Op.ORDERS, Op.EXPLAIN,
+    Op.STATUS, Op.STATS, Op.JOB, Op.CHANGES, Op.ROWS, Op.ORDERS, Op.EXPLAIN, Op.PREVIOUS,
 }  # fmt: skip
 
 
