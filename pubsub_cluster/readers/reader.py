@@ -12,6 +12,7 @@ import os
 import warnings
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from operator import itemgetter
 from pathlib import Path
 from typing import IO, Any, TypeAlias, cast
 
@@ -121,17 +122,15 @@ class Reader:
     def _events_of(self, block: Block) -> Iterator[dict[str, Any]]:
         if block.format == CSV.name and block.table is not None:
             return _rows_of(block.table)
-        return (event for _, event in self.decoded(with_lines(block)))
+        return map(itemgetter(1), self.decoded(with_lines(block)))
 
     def decoded(self, block: Block) -> Iterator[tuple[int, dict[str, Any]]]:
         """Yield the number and event of each line of a block, reporting those that are no JSON object."""
         for number, line in block.numbered():
             try:
-                event = parse_line(line)
+                yield number, parse_line(line) or {}
             except EventError as error:
                 self.bad(BadLine(block.file, number, error, block.path))
-            else:
-                yield number, event or {}
 
     def bad(self, bad: BadLine) -> None:
         """Count and report an unreadable record or file."""
