@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 
+from pubsub_cluster.base.progress import show_life
 from pubsub_cluster.coordinator.scheduling.instructions import Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.system.compilers import Compilers, compile_in_background, free_cores
@@ -36,6 +37,7 @@ class Compilation:
         self._help_at_s = 0.0
         self._shown: Compiling | None = None
         self._show_at_s = 0.0
+        self._done_max = 0
 
     def status(self) -> dict[str, int] | None:
         """Return how many kernels are compiled, out of how many; None if no worker compiles."""
@@ -48,6 +50,11 @@ class Compilation:
         if (report := self._furthest()) is None:
             self._finish()
             return []
+        if (
+            report.done > self._done_max
+        ):  # on a slow machine, all kernels take longer than a start may be silent
+            self._done_max = report.done
+            show_life()
         is_cache_sound = report.note.endswith(FIRST_USE)
         if self._first is None:
             self._first, self._help_at_s = report, now_s + HELP_AFTER_S
