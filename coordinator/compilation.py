@@ -50,9 +50,8 @@ class Compilation:
         if (report := self._furthest()) is None:
             self._finish()
             return []
-        if (
-            report.done > self._done_max
-        ):  # on a slow machine, all kernels take longer than a start may be silent
+        # On a slow machine, the kernels together take longer than a start may be silent.
+        if report.done > self._done_max:
             self._done_max = report.done
             show_life()
         is_cache_sound = report.note.endswith(FIRST_USE)

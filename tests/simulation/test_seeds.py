@@ -28,23 +28,23 @@ SITUATIONS = (
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
     "hold-in-milliseconds": 0,
-    "delay-ignored": 4,
+    "delay-ignored": 9,
     "expired-keys-kept": 0,
     "no-final-checkpoint": 36,
-    "failed-checkpoint-forgotten": 4,
-    "newest-kept-after-failure": 83,
+    "failed-checkpoint-forgotten": 5,
+    "newest-kept-after-failure": 114,
     "kept-event-deleted": 10,
     "once-ended-by-edit": 20,
     "digest-not-updated": 0,
     "illegal-state": 0,
-    "no-renumbering": 0,
-    "receiver-backlog-not-moved": 0,
+    "no-renumbering": 6,
+    "receiver-backlog-not-moved": 6,
     "old-connection-served": 2,
     "lease-out-of-turn": 11,
-    "unchanged-alert-overlooked": 1,
-    "withdrawn-by-one-bucket": 27,
-    "cooldown-lets-go": 35,
-    "leased-not-withdrawn": 10,
+    "unchanged-alert-overlooked": 19,
+    "withdrawn-by-one-bucket": 41,
+    "cooldown-lets-go": 11,
+    "leased-not-withdrawn": 25,
 }
 
 
