@@ -73,9 +73,14 @@ def kernel[F: Callable[..., Any]](function: F) -> F:
 def routine[F: Callable[..., Any]](function: F) -> F:
     """Compile a function that only kernels call, without forcing it inline: for rare paths.
 
-    An array is passed to it as seven words.
+    An array is passed to it as seven words. If a `leaf` calls it first, Numba inlines it like that leaf.
     """
     return function if _IS_INTERPRETED else cast(F, Helper(function, _OPTIONS))
+
+
+def separate[F: Callable[..., Any]](function: F) -> F:
+    """Do `routine` for a large function with many callers, whose copies would take minutes to compile."""
+    return function if _IS_INTERPRETED else cast(F, Helper(function, {**_OPTIONS, "forceinline": False}))
 
 
 def leaf[F: Callable[..., Any]](function: F) -> F:

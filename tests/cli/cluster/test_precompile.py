@@ -88,6 +88,12 @@ def test_every_kernel_that_the_product_calls_is_precompiled(report: Any) -> None
     assert not missing, "call these in workers/precompile.py, or in a warm-up if workers use them"
 
 
+def test_the_parsers_of_times_and_numbers_are_not_copied_into_each_comparison(report: Any) -> None:
+    """Their copies would make a first use four times as long."""
+    sizes = {name.partition("-")[0]: Path(report["folder"], name).stat().st_size for name in report["files"]}
+    assert sizes["compare_events"] < sizes["match_events"]
+
+
 @pytest.mark.cluster
 def test_no_kernel_compiles_after_precompile(cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(cache / "fallback"))

@@ -7,7 +7,7 @@ from typing import TypeAlias
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
-from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels._jit import leaf, routine, separate
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.checks.instructions import (
     EQUAL,
@@ -81,7 +81,7 @@ def is_time_text(value: Value, data: U1) -> bool:
     return value[0] == KIND_TEXT and time_at(data, value[1], value[3])[0] != NO_TIME
 
 
-@routine
+@separate
 def _order_with_text(left: Value, right: Value, data: U1, mode: int) -> int:
     has_time = not mode & NO_TIMES and (is_time_text(left, data) or is_time_text(right, data))
     if has_time or reads_numbers(mode):

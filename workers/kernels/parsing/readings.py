@@ -6,7 +6,7 @@ from pubsub_cluster.base.arrays import F8, I8, U1
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.language.readings import DERIVED, DIGITS_MAX, EPOCH_S_MIN, EPOCH_S_STOP, MAGNITUDE_MAX
 from pubsub_cluster.language.timestamps import DAY_US
-from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
+from pubsub_cluster.workers.kernels._jit import kernel, leaf, separate
 from pubsub_cluster.workers.kernels.parsing.decimal import nearest_double
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_NUMBER, KIND_TEXT, key_of_double
 from pubsub_cluster.workers.kernels.parsing.times import NO_TIME, time_at
@@ -32,7 +32,7 @@ def _after_sign(data: U1, at: int, stop: int) -> tuple[int, bool]:
     return at + 1 if sign in (_MINUS, _PLUS) else at, sign == _MINUS
 
 
-@routine
+@separate
 def _number_at(data: U1, at: int, stop: int) -> tuple[bool, int, float]:
     """Return whether the text ``data[at:stop]`` spells a number, and its key."""
     while at < stop and _is_blank(int64(data[Index(at)])):
@@ -73,7 +73,7 @@ def _number_at(data: U1, at: int, stop: int) -> tuple[bool, int, float]:
     return True, whole, part
 
 
-@routine
+@separate
 def _read_time(reading: int, kind: int, whole: int, part: float, stop: int, data: U1) -> tuple[bool, int]:
     if kind == KIND_TEXT:
         instant_us, day = time_at(data, whole, stop)

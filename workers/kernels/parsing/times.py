@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.base.limits import INT64_MIN
-from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels._jit import leaf, separate
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
@@ -85,7 +85,7 @@ def _clock_at(data: U1, at: int, stop: int, gap: int) -> tuple[int, int, int, in
     return hour, minute, int64(-1), at
 
 
-@routine
+@separate
 def time_at(data: U1, start: int, stop: int) -> tuple[int, int]:
     """Return the instant of the text ``data[start:stop]``, or `NO_TIME`, and the day that it writes."""
     none = int64(NO_TIME), int64(0)
