@@ -69,7 +69,7 @@ def test_a_skipped_attribute_is_read_once_a_subscription_needs_it():
 
 
 def test_cluster_matches_nested_json():
-    with Cluster(shards=2, pin=False, start_timeout_s=300) as cluster, cluster.client() as client:
+    with Cluster(shards=2, pin=False) as cluster, cluster.client() as client:
         client.publish(json.dumps(EVENTS), valid_until=2**62)
         right = expected(EVENTS)
         for rule in RULES:

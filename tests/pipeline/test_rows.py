@@ -84,7 +84,7 @@ def test_engine_and_direct_route_equal_the_naive_matcher(
 @pytest.mark.cluster
 def test_a_cluster_equals_the_naive_matcher() -> None:
     lake = RandomTable(1)
-    with Cluster(shards=1, pin=False, start_timeout_s=300) as cluster, cluster.client() as client:
+    with Cluster(shards=1, pin=False) as cluster, cluster.client() as client:
         client.subscribe_many(lake.subscriptions)
         replies = [client.publish(file.whole_table(), ids=True) for file in lake.files]
     found = [reply.ids_of(at) for reply in replies for at in range(len(reply))]

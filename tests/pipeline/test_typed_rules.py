@@ -187,7 +187,7 @@ def test_a_stream_to_a_cluster_sends_what_the_cluster_would_match(spark, tmp_pat
     events, got = table(spark, "(1, TIMESTAMP '2026-03-05 23:30:00')", "event_id, placed"), []
     events.write.parquet(folder := str(tmp_path / "in"))
     with (
-        Cluster(workers=1, pin=False, start_timeout_s=300) as cluster,
+        Cluster(workers=1, pin=False) as cluster,
         cluster.client(timeout_s=300) as client,
     ):
         client.queue_put("mail")

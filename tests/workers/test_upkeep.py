@@ -135,7 +135,7 @@ def test_only_its_own_work_makes_a_batch_poison(tmp_data_dir, tmp_path, monkeypa
     (tmp_path / "sitecustomize.py").write_text(SITECUSTOMIZE)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
     with (
-        Cluster(tmp_data_dir, task_timeout_s=3.0, worker_silence_s=600.0, start_timeout_s=300) as cluster,
+        Cluster(tmp_data_dir, task_timeout_s=3.0, worker_silence_s=600.0) as cluster,
         cluster.client(timeout_s=300) as client,
     ):
 

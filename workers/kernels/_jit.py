@@ -79,7 +79,11 @@ def routine[F: Callable[..., Any]](function: F) -> F:
 
 
 def separate[F: Callable[..., Any]](function: F) -> F:
-    """Do `routine` for a large function with many callers, whose copies would take minutes to compile."""
+    """Compile a function like `routine`, but never inline it just because a `leaf` calls it.
+
+    Use it for a large function with many callers, whose copies would take minutes to compile. It does not
+    replace `routine`, because regular expressions match much more slowly without that inlining.
+    """
     return function if _IS_INTERPRETED else cast(F, Helper(function, {**_OPTIONS, "forceinline": False}))
 
 
