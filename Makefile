@@ -278,7 +278,7 @@ soak: $(VENV)/.installed-dev
 
 # The runs that the manual's tables show.
 PEERS_FLAGS ?= --keep SERVICE EVENTBRIDGE MARKETPLACE NEWS WEBHOOKS AGENTS W0:1000000 NESTED:1000000 \
-	SEARCHES:1000000 SITE TICKS:1000000 --mode key
+	SEARCHES:1000000 SITE TICKS:1000000
 
 peers: $(VENV)/.installed-peers
 	$(BIN)/pubsub-cluster precompile

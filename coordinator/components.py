@@ -281,6 +281,9 @@ class Components:
             self.registry, texts.changes_of, texts.of, self.scheduler, self.carry_out, config.batch_deadline_s
         )
         self.rule_facts = RuleFacts(self.resources, self.registry, texts, self.clear_when)
+        identities = SubscriptionIdentities(
+            self.registry, self.summaries, lambda: self.resources.catalogue_reader
+        )
         self.durable = DurableService(
             outbox,
             OutboxQuotas.of(config),
@@ -290,9 +293,10 @@ class Components:
             frontend.offer,
             self.commands.offer,
             self.rule_facts,
-            SubscriptionIdentities(self.registry, self.summaries, lambda: self.resources.catalogue_reader),
+            identities,
             clock,
         )
+        self.durable.alert_state.learn = identities.learn
         self.durable.accepted_are_answered = lambda tenant: self.publishing.accepted_are_answered(tenant)
         mark = self._earlier_mark
         if mark is not None and mark.lineage != self.store.lineage:

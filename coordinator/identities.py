@@ -11,6 +11,7 @@ import numpy as np
 from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I4, U4, U8
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.coordinator.queues.deduplication.expiry import RemovedTest
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.coordinator.subscriptions.rule_texts import compacted
@@ -20,7 +21,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import is_removed
 from pubsub_cluster.system.memory import untouched_zeros
 
-SLICE_ROWS = 1 << 15
+SLICE_ROWS, LEARNT_ROWS = 1 << 15, 8
 _LOW_HALF = 0xFFFFFFFF
 
 
@@ -64,6 +65,18 @@ class SubscriptionIdentities:
                 raise compacted()
         identities: U8 = catalogue.columns.handle.take(rows) << np.uint64(32) | found
         return identities
+
+    def learn(self, catalogue: CatalogueReader, rows: I4) -> Generator[None]:
+        """Read in steps what `identities` would read at once. After a start, that can be the whole log."""
+        if not (self._reader.is_reading and catalogue is self._present()):
+            return
+        checksums = self.summaries(catalogue).checksum
+        rows = distinct(rows[checksums.take(rows) == 0])
+        while len(rows) > LEARNT_ROWS and catalogue is self._present():
+            self._learn(rows[:LEARNT_ROWS], checksums)  # and so the rows that are stored beside them
+            is_known = np.append(checksums.take(rows[LEARNT_ROWS:SLICE_ROWS]) != 0, False)
+            rows = rows[LEARNT_ROWS + is_known.argmin() :]
+            yield None
 
     def _learn(self, rows: I4, checksums: U4) -> None:
         """Live rows with unreadable changes are identified by their versions: a repeat beats a refusal."""

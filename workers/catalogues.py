@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.workers.chains.ladder import TenantLadder
+from pubsub_cluster.workers.chains.run_finder import RunFinder
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION
 from pubsub_cluster.workers.matching.visibility import Visibility
 from pubsub_cluster.workers.results import ResultWriter
@@ -18,6 +20,8 @@ class Catalogue:
     reader: CatalogueReader
     visibility: Visibility
     results: ResultWriter
+    runs: RunFinder = field(default_factory=RunFinder)
+    ladders: dict[int, TenantLadder] = field(default_factory=dict)  # by the key of the tenant
 
 
 class Catalogues:

@@ -32,7 +32,7 @@ from pubsub_cluster.workers.matching.plain import COMPILING_S, Steps
 from pubsub_cluster.workers.results import ResultPages, ResultWriter
 from pubsub_cluster.workers.tasks import Matched
 
-KERNEL_COUNT = 50
+KERNEL_COUNT = 54
 """How many kernels `TaskMatcher.warm_up` loads, for the progress bar. A test keeps it right."""
 POLL_MS = 50
 SLICE_S = 0.05
@@ -165,7 +165,9 @@ class ColdStart:
         if isinstance(matched, PubSubError):
             raise matched
         writer = ResultWriter(self.catalogues.of(task.generation).reader, is_compiled=False)
-        size_bytes, more = self.pages.write_first(task, writer, matched.offsets, matched.rows)
+        size_bytes, more = self.pages.write_first(
+            task, writer, matched.offsets, matched.rows, matched.trailer
+        )
         self.send(wire.Page(task.task_id, size_bytes, more, matched.refused))
         if task.matches_events:
             self.counters.add("tasks", 1)

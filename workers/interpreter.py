@@ -13,15 +13,16 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
-from pubsub_cluster.shm.buffers.results import matches_of
+from pubsub_cluster.shm.buffers.results import check_match_count, matches_of
 from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue
+from pubsub_cluster.workers.chains.grouping import chains_in, chains_of
 from pubsub_cluster.workers.clear_when import ClearTester
 from pubsub_cluster.workers.matching.plain import Batch, PlainMatcher, Steps
 from pubsub_cluster.workers.results import ResultWriter
-from pubsub_cluster.workers.tasks import Matched, check_match_count, payload_of
+from pubsub_cluster.workers.tasks import Matched, payload_of
 
 MATCHES_MAX = 50_000
 """Writing more of them with their ids would take Python over 2 s, in which it serves nobody else."""
@@ -46,10 +47,18 @@ class TaskInterpreter:
             _check_size(max(len(matches_of(result, source.event_count)[1]) for result in source.results))
             merged = ResultWriter(reader, is_compiled=False).merge(source.results, source.event_count)
             self._check_count(len(merged[1]))
-            return Matched(*merged)
-        matcher = self._matchers.setdefault(reader, PlainMatcher())
-        offsets, rows, refused = yield from matcher.steps(self._batch(task, catalogue), self._check_count)
-        return Matched(offsets, rows, {event_idx: error.to_dict() for event_idx, error in refused.items()})
+            matched, chains = Matched(*merged), None if task.chaining is None else chains_in(source.results)
+        else:
+            matcher, batch = self._matchers.setdefault(reader, PlainMatcher()), self._batch(task, catalogue)
+            offsets, rows, refused = yield from matcher.steps(batch, self._check_count)
+            matched = Matched(offsets, rows, {at: error.to_dict() for at, error in refused.items()})
+            chains = (
+                None if task.chaining is None else chains_of(batch.payload, task.chaining.keys, refused, None)
+            )
+        if chains is None:
+            return matched
+        _check_size(len(chains.changes))
+        return matched.with_trailer(task, catalogue.runs.plan(chains), catalogue.runs, is_compiled=False)
 
     def _batch(self, task: wire.Task, catalogue: Catalogue) -> Batch:
         header, buffers = payload_of(task, self._slab)

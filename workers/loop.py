@@ -300,7 +300,9 @@ class WorkerLoop:
                 size_bytes, more = self._pages.begin(task, result)
             elif (found := self._match_or_park(task, catalogue)) is not None:
                 matched = found
-                size_bytes, more = self._pages.write_first(task, catalogue.results, found.offsets, found.rows)
+                size_bytes, more = self._pages.write_first(
+                    task, catalogue.results, found.offsets, found.rows, found.trailer
+                )
             else:
                 self._send(wire.TaskParked(task_id))
                 return
@@ -352,9 +354,9 @@ class WorkerLoop:
             found = self._matcher.match(task, catalogue, may_send=False, is_large_batch=is_large_batch)
         except PubSubError as error:
             return _sized(error.to_dict())
-        offsets, rows, *rest = msgspec.structs.astuple(found)
+        offsets, rows, *rest, trailer = msgspec.structs.astuple(found)
         result = catalogue.results.whole(offsets, rows, task.plan)
-        return [*_sized([offsets.tobytes(), rest]), result.data]
+        return [*_sized([offsets.tobytes(), rest]), result.data, trailer]
 
     def _collect(self, slow: SlowTask) -> tuple[Matched, U1]:
         """Return what a fork has found, without the rows, and its finished result. Nothing is copied."""

@@ -139,6 +139,18 @@ class ClearTests(_Message, tag="clear", frozen=True):
     stop: list[int]
 
 
+class Chaining(_Message, frozen=True):
+    """Asks for a trailer (`shm.buffers.match_runs`), which is empty if no key is repeated.
+
+    `keys` are those of the tenants' queues. With `is_brief`, all events are of one tenant, and a result that
+    has runs lists no matches besides. `is_last` is False for the result of a shard that has yet to be merged.
+    """
+
+    keys: list[str | tuple[str, ...]]
+    is_brief: bool
+    is_last: bool = True
+
+
 STATUS_FIELD = "status"
 """Of the error for a task whose fork has died: its exit status."""
 CONDITION_FIELD = "condition_idx"
@@ -163,6 +175,7 @@ class Task(_Message, tag="task", frozen=True):
     sharing: Sharing = Sharing.NOBODY
     plan: bytes = b""
     scan: Scan = Scan.OWN
+    chaining: Chaining | None = None
 
     @property
     def matches_events(self) -> bool:

@@ -16,6 +16,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.system.compilers import Compilers, free_cores
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers.calibration.measure import measure_steps
+from pubsub_cluster.workers.chains.ladder import warm_up_ladder
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, cache_roots
 from pubsub_cluster.workers.events.line_projector import LineProjector
 from pubsub_cluster.workers.kernels import _cache, _compiler
@@ -109,6 +110,7 @@ def run_all_kernels(matchers: Iterable[str]) -> None:
     parts |= {
         "calibration": _calibrate,
         "results": _write_results,
+        "ladder": warm_up_ladder,
         "single": _match_one,
         "lines": run_line_kernels,
     }

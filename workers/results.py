@@ -69,11 +69,12 @@ class ResultWriter:
         size: int = write(offsets, rows, self._plan_words, self._columns, REPLY_FRAME_SIZE_BYTES_MAX, out)
         return size
 
-    def whole(self, offsets: I8, rows: I4 | I8, plan: bytes, size_bytes: int = 0) -> U1:
-        """Return a result in memory of its own. Giving its size saves measuring it."""
+    def whole(self, offsets: I8, rows: I4 | I8, plan: bytes, size_bytes: int = 0, trailer: bytes = b"") -> U1:
+        """Return a result in memory of its own. Giving its size, without the trailer, saves measuring it."""
         size_bytes = size_bytes or self.write(offsets, rows, plan, output_over(np.empty(0, np.uint8)))
-        result = untouched_zeros(size_bytes, np.uint8)
-        self.write(offsets, rows, plan, output_over(result))
+        result = untouched_zeros(size_bytes + len(trailer), np.uint8)
+        self.write(offsets, rows, plan, output_over(result[:size_bytes]))
+        result.data[size_bytes:] = trailer
         return result
 
     def warm_up(self) -> None:
@@ -92,13 +93,17 @@ class ResultPages:
         self._outputs = [output_over(page) for page in slots.pages]
         self._unsent: dict[int, tuple[int, U1]] = {}  # by task: its slot, and the rest of a long result
 
-    def write_first(self, task: Task, writer: ResultWriter, offsets: I8, rows: I4 | I8) -> tuple[int, bool]:
-        """Write a result, or its start, to the task's slot."""
+    def write_first(
+        self, task: Task, writer: ResultWriter, offsets: I8, rows: I4 | I8, trailer: bytes
+    ) -> tuple[int, bool]:
+        """Write a result with its trailer, or their start, to the task's slot."""
         slot = self._outputs[task.slot_idx]
         size_bytes = int(writer.write(offsets, rows, task.plan, slot))
-        if size_bytes <= len(slot.text):
-            return size_bytes, False
-        return self.begin(task, writer.whole(offsets, rows, task.plan, size_bytes))
+        if (stop := size_bytes + len(trailer)) > len(slot.text):
+            return self.begin(task, writer.whole(offsets, rows, task.plan, size_bytes, trailer))
+        if trailer:
+            slot.text.data[size_bytes:stop] = trailer
+        return stop, False
 
     def begin(self, task: Task, whole: U1) -> tuple[int, bool]:
         """Write the first page of a finished result."""

@@ -25,12 +25,18 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.payload import Buffer, Payload
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
+from pubsub_cluster.protocol.batch.slicing import take_payload
 from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
+from pubsub_cluster.shm.buffers.match_runs import trailer_of
+from pubsub_cluster.shm.buffers.results import check_match_count
 from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
+from pubsub_cluster.workers.chains.grouping import chains_in, chains_of, events_to_match
+from pubsub_cluster.workers.chains.ladder import TenantLadder, described, warm_up_ladder
+from pubsub_cluster.workers.chains.run_finder import Plan, RunFinder
 from pubsub_cluster.workers.clear_when import ClearTester
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.matching.costs import CostScan
@@ -42,6 +48,7 @@ from pubsub_cluster.workers.strings.relevance import PatternUse
 
 OBSERVE_INTERVAL_NS = 1_000_000_000
 OBSERVED_EVENTS = 16
+_NO_OFFSETS, _NO_ROWS = np.zeros(1, np.int64), np.zeros(0, np.int32)
 
 
 class Matched(msgspec.Struct, gc=False):
@@ -55,6 +62,8 @@ class Matched(msgspec.Struct, gc=False):
         Time spent on the layout and on the delta.
     fallback_count : int
         Events that the scanner left to the plain decoder.
+    trailer : bytes
+        For a task with `Chaining`.
     """
 
     offsets: I8
@@ -63,6 +72,17 @@ class Matched(msgspec.Struct, gc=False):
     base_us: int = 0
     delta_us: int = 0
     fallback_count: int = 0
+    trailer: bytes = b""
+
+    def with_trailer(self, task: wire.Task, plan: Plan, finder: RunFinder, is_compiled: bool) -> Matched:
+        """Return the answer to a task that has `Chaining`."""
+        assert task.chaining is not None
+        if not task.chaining.is_last:
+            return msgspec.structs.replace(self, trailer=trailer_of([[one] for one in plan.chains]))
+        is_brief, row_count = task.chaining.is_brief and plan.is_useful, CatalogueCounts(*task.counts).rows
+        trailer = finder.trailer(plan, self.offsets, self.rows, row_count, is_compiled)
+        offsets, rows = (np.zeros_like(self.offsets), _NO_ROWS) if is_brief else (self.offsets, self.rows)
+        return msgspec.structs.replace(self, offsets=offsets, rows=rows, trailer=trailer)
 
 
 class TaskMatcher:
@@ -102,6 +122,7 @@ class TaskMatcher:
         catalogue.visibility.warm_up()
         catalogue.results.warm_up()
         warm_up_shared_scan()
+        warm_up_ladder()
         if self._has_layouts:
             self.engine.single_event_matcher(EMPTY_GENERATION).warm_up()
 
@@ -117,16 +138,18 @@ class TaskMatcher:
         """Return a task's matches; raises `LimitError` for too many. A fork must not send."""
         if task.counts != self.counts:  # the scanner knows unchanged counts by their identity
             self.counts = CatalogueCounts(*task.counts)
-        source, matched = task.source, None
+        source, matched, plan = task.source, None, None
         if type(source) is wire.OneEvent:
             matched = self._match_one(task, source, catalogue)
         elif type(source) is wire.ShardResults:
             matched = Matched(*catalogue.results.merge(source.results, source.event_count))
+            plan = None if task.chaining is None else catalogue.runs.plan(chains_in(source.results))
         elif type(source) is wire.ClearTests:
             return Matched(*self._clear_tester.answer(source, self.engine.schema))
-        matched = matched or self._match_batch(task, catalogue, may_send, is_large_batch)
+        if matched is None:
+            matched, plan = self._match_batch(task, catalogue, may_send, is_large_batch)
         check_match_count(len(matched.rows), self._matches_max)
-        return matched
+        return matched if plan is None else matched.with_trailer(task, plan, catalogue.runs, is_compiled=True)
 
     def prepare_for_fork(self, task: wire.Task) -> None:
         """Index a long delta now. Otherwise every fork would, and the result would be lost with it."""
@@ -192,7 +215,7 @@ class TaskMatcher:
 
     def _match_batch(
         self, task: wire.Task, catalogue: Catalogue, may_send: bool, is_large_batch: bool
-    ) -> Matched:
+    ) -> tuple[Matched, Plan | None]:
         header, buffers = payload_of(task, self._slab)
         has_tenants = catalogue.visibility.tenants.follow(self.counts.owners) or TENANTS_FIELD in header
         run = BatchRun(
@@ -212,6 +235,16 @@ class TaskMatcher:
         started_ns = perf_counter_ns()
         if task.scan is wire.Scan.WRITE and may_send:
             self._send(wire.Scanned(task.task_id, self._write_scan(task, batch)))
+        plan, event_count, chosen = self._plan(task, catalogue, run, batch), batch.event_count, None
+        found = Matched(_NO_OFFSETS, _NO_ROWS, refused, fallback_count=batch.fallback_count)
+        if plan is not None and len(some := events_to_match(plan.chains)) < event_count:
+            if not len(some):
+                found.offsets = np.zeros(event_count + 1, np.int64)
+                found.base_us = (perf_counter_ns() - started_ns) // 1_000
+                return found, plan
+            run.payload, chosen = take_payload(run.payload, some), some
+            run.tenants = None if run.tenants is None else run.tenants[some]
+            batch = run.read()
         if is_large_batch:
             result = run.match_in_pieces(batch.event_count, self._matches_max, batch.event_count)
         else:
@@ -221,10 +254,34 @@ class TaskMatcher:
             self._observe_at_ns = matched_ns + OBSERVE_INTERVAL_NS
             with contextlib.suppress(OutOfTime):
                 self._observe(batch, task.generation)
-        base_us = (matched_ns - started_ns) // 1_000 - result.delta_us
-        return Matched(
-            result.event_offsets, result.rows, refused, base_us, result.delta_us, batch.fallback_count
+        found.offsets, found.rows, found.delta_us = result
+        found.base_us = (matched_ns - started_ns) // 1_000 - result.delta_us
+        if chosen is not None:
+            found.offsets = found.offsets[chosen.searchsorted(np.arange(event_count + 1))]
+        return found, plan
+
+    def _plan(self, task: wire.Task, catalogue: Catalogue, run: BatchRun, batch: EventBatch) -> Plan | None:
+        """Return any chains that a task asks for, with the changes that spare matching their events."""
+        if (chaining := task.chaining) is None:
+            return None
+        events = described(batch)
+        chains = chains_of(
+            run.payload, chaining.keys, batch.refused, None if events is None else events.shapes
         )
+        # Shards must agree on the events to match, and each would have other bases.
+        plan = (
+            catalogue.runs.plan(chains)
+            if chaining.is_last
+            else Plan(chains, [None] * (len(chains.bounds) - 1))
+        )
+        if events is not None and chaining.is_brief and plan.is_useful and self._has_layouts:
+            names = {name for key in chaining.keys for name in ((key,) if isinstance(key, str) else key)}
+            tenant = 0 if run.tenants is None else run.tenants.item(0)
+            if (ladder := catalogue.ladders.get(tenant)) is None or ladder.names != names:
+                ladder = TenantLadder(catalogue.reader, catalogue.visibility.tenants, tenant, names)
+                catalogue.ladders[tenant] = ladder
+            ladder.add_changes(plan, events, (self.counts, task.version, task.now_us))
+        return plan
 
     def _write_scan(self, task: wire.Task, batch: EventBatch) -> bool:
         assert isinstance(task.source, int)
@@ -259,18 +316,6 @@ def payload_of(task: wire.Task, slab: SlabReader) -> tuple[Mapping[str, Any], Se
     offsets = struct.pack("<2q", 0, len(source.document))
     tenants = {TENANTS_FIELD: [[source.tenant_key], [1]]} if source.tenant_key else {}
     return {"format": source.format, "event_count": 1, **tenants}, [offsets, source.document]
-
-
-def check_match_count(count: int, limit: int) -> None:
-    """Raise `LimitError` if a batch has more matches than the limit."""
-    if count > limit:
-        raise LimitError(
-            "the batch produces too many matches",
-            seen=count,
-            limit=limit,
-            remedy="Publish fewer events at a time.",
-            limit_name="matches_per_batch_max",
-        )
 
 
 def _engine(catalogue: CatalogueReader, schema: Schema, limits: Limits, name: str) -> MatchEngine:

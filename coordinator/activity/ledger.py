@@ -68,15 +68,23 @@ class Ledger:
 
     def count_in_steps(self, batch: OpenBatch) -> Steps[None]:
         """Count the matches of a large batch by subscription, which would make `flush` take long."""
-        rows, handles = batch.matches(0, batch.event_count).rows, batch.catalogue.columns.handle
+        runs, handles = batch.runs_between(0, batch.event_count), batch.catalogue.columns.handle
         batch.is_counted = True  # now, because its other publications may be delivered meanwhile
-        for first in range(0, len(rows), STEP_MATCHES):
-            some = rows[first : first + STEP_MATCHES]
-            self.matched.add_rows(some, handles, batch.event_count, batch.now_us // 1_000_000)
+        second = batch.now_us // 1_000_000
+        self.matched.add_bases(runs, handles, second)
+        for first in range(runs.bounds[len(runs.tokens)], len(runs.rows), STEP_MATCHES):
+            some = runs.rows[first : first + STEP_MATCHES]
+            if batch.runs is None:
+                self.matched.add_rows(some, handles, batch.event_count, second)
+            else:
+                self.matched.add(
+                    handles.take(some), second, runs.lengths(first, first + len(some)).view(np.uint64)
+                )
             yield None
 
     def tick(self, now_s: float) -> None:
         """Settle, unless only a few recent batches are waiting."""
+        self.matched.tick(now_s)
         if not 0 < len(self._finished) <= HELD_BATCHES_MAX or now_s - self._finished[0][2] >= HELD_S_MAX:
             self.flush()
 
@@ -109,7 +117,7 @@ class Ledger:
         for error in errors:
             self.refusals.add("events", error["code"], error["condition"])
         for batch in batches:
-            if batch.match_count > STEP_MATCHES and not batch.is_counted:
+            if (batch.runs or batch.match_count > STEP_MATCHES) and not batch.is_counted:
                 list(self.count_in_steps(batch))  # at once, but without copies of all its matches
         batches = [batch for batch in batches if not batch.is_counted]
         alike = groupby(batches, lambda batch: (batch.catalogue, batch.now_us // 1_000_000))

@@ -19,7 +19,6 @@ from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.replies import LatestEvents, Timeline
 from pubsub_cluster.registry.registry import Registry
-from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of
 
 MARKS_MAX = 1_000
 TAIL_IDLE_S = 5.0
@@ -59,7 +58,7 @@ class ActivityRecorder:
     def _add_by_tenant(
         self, batch: OpenBatch, answered: Answered, latencies_s: list[float], now_s: float
     ) -> None:
-        match_counts = directory_of(batch.result, len(batch.group))[2::DIRECTORY_WORDS]
+        match_counts = batch.match_counts()
         for number, span in enumerate(batch.spans()):
             publication, reply = answered[number]
             if reply.error is not None:
@@ -73,7 +72,7 @@ class ActivityRecorder:
             for tail, _ in self._tails.get(tenant, {}).values():
                 tail.published_count += events
                 if tail.wants(now_s):
-                    tail.add(publication, batch.matches(*span), refused, batch.catalogue, now_s)
+                    tail.add(publication, batch.runs_between(*span), refused, batch.catalogue, now_s)
 
     def tick(self) -> None:
         """Mark a resize once its workers are ready, and drop what nobody has asked for lately."""

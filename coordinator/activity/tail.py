@@ -13,8 +13,8 @@ from numpy.typing import NDArray
 
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.events.publish_queue import Publication
-from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.protocol.batch import events_as_json
+from pubsub_cluster.shm.buffers.match_runs import MatchRuns
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 EVENTS_PER_S = 5
@@ -75,17 +75,17 @@ class Tail:
     def add(
         self,
         publication: Publication,
-        merged: Merged,
+        runs: MatchRuns,
         refused: Sequence[int],
         catalogue: CatalogueReader,
         now_s: float,
     ) -> None:
-        """Keep some events of a publication, whose matches are `merged`."""
+        """Keep some events of a publication, whose matches are `runs`."""
         self._requests_left -= 1
-        counts = np.diff(merged.offsets)
+        counts = runs.counts()
         counts[list(refused)] = -1
         if any(field not in (None, ()) for field in self.filter):
-            counts[~self._passing(publication, merged, catalogue, counts >= 0)] = -1
+            counts[~self._passing(publication, runs, catalogue, counts >= 0)] = -1
         chosen: list[int] = []
         for is_matched, room in self._room.items():
             found = np.flatnonzero(counts > 0 if is_matched else counts == 0)[:room]
@@ -96,7 +96,7 @@ class Tail:
         chosen.sort()
         events = events_as_json(publication.form.batch, publication.buffers, chosen)
         for event_idx, event in zip(chosen, events, strict=True):
-            rows = merged.rows[merged.offsets[event_idx] : merged.offsets[event_idx + 1]]
+            rows = runs.rows_of(event_idx, catalogue.columns.handle)
             self._last_us = max(self._last_us + 1, int(now_s * 1e6))  # unique, because it is the cursor
             self._entries.append(
                 {
@@ -110,15 +110,17 @@ class Tail:
             )
 
     def _passing(
-        self, publication: Publication, merged: Merged, catalogue: CatalogueReader, passing: NDArray[np.bool_]
+        self,
+        publication: Publication,
+        runs: MatchRuns,
+        catalogue: CatalogueReader,
+        passing: NDArray[np.bool_],
     ) -> NDArray[np.bool_]:
         """Narrow down a mask of events by the filter."""
         words, handle, owner = self.filter
         for wanted, column in ((handle, catalogue.columns.handle), (owner, catalogue.columns.owner)):
             if wanted is not None:
-                fitting = np.flatnonzero(column[merged.rows] == wanted)
-                of_event = np.searchsorted(merged.offsets, fitting, side="right") - 1
-                passing &= np.bincount(of_event, minlength=len(passing)) > 0
+                passing &= runs.take(np.flatnonzero(column[runs.rows] == wanted)).counts() > 0
         if words:
             searched = np.flatnonzero(passing)[: min(self._searches_left, SEARCHED_EVENTS_MAX)].tolist()
             self._searches_left -= len(searched)

@@ -46,8 +46,10 @@ from pubsub_cluster.shm.buffers import results
 from pubsub_cluster.shm.buffers.slab import BatchSlab
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.system.fault_points import fault_point
+from pubsub_cluster.workers.messages import Chaining
 
 LIVE_MATCHES_MAX = 1 << 17  # in one step; each step sends every listener a push of its own
+CHAINED_KEYS_MAX = 8  # the workers read each of a tenant's keys
 _BODY_KINDS = {
     (Answer.NONE, False): results.NO_BODY,
     (Answer.NONE, True): results.NO_BODY,
@@ -159,9 +161,27 @@ class BatchService:
         """Whether there is any queue or listener."""
         return bool(self._delivery.unmatched or self._delivery.active or self._durable.active)
 
+    def chaining_of(self, group: Sequence[Publication]) -> Chaining | None:
+        """Return which runs to ask for, if these publications are likely to be about crowded keys."""
+        queues, state, first = self._durable.outbox.queues, self._durable.alert_state, group[0]
+        tenants = {one.tenant for one in group if queues.filtering_count(one.tenant)}
+        if not tenants or first.is_dry_run or first.is_watched:
+            return None
+        event_count, plain = sum([one.form.event_count for one in group]), state.policies.tenants_with_new
+        if not any([state.crowding.is_likely(one, event_count) for one in tenants - plain]):
+            return None
+        sources = [one for tenant in sorted(tenants) for one in state.policies.sources.get(tenant, ())]
+        keys = list({one.key: None for one in sources if one.key is not None})
+        if not 0 < len(keys) <= CHAINED_KEYS_MAX:
+            return None
+        is_quiet = all([one.answer is Answer.NONE and one.owner is None for one in group])
+        is_unheard = is_quiet and not self._delivery.is_heard(first.tenant)
+        is_brief = is_unheard and all([one.filters for one in queues.taking_all(first.tenant)])
+        return Chaining(keys, is_brief and all([one.tenant == first.tenant for one in group]))
+
     def can_share_record(self, batch: OpenBatch) -> bool:
         """Return whether one `record` is worth trying for several of a batch's publications."""
-        is_small = batch.match_count <= LIVE_MATCHES_MAX and not batch.group[0].form.is_dense
+        is_small = batch.listed_count <= LIVE_MATCHES_MAX and not batch.group[0].form.is_dense
         return is_small and len(batch.group) > 1 and self._durable.active
 
     def record(
@@ -181,6 +201,8 @@ class BatchService:
             matched = matched._replace(
                 keys_of=first.keys_of, positions_of=first.positions_of, watched=first.watched
             )
+        if batch.is_brief:
+            matched = self._durable.recorder.intake.with_plain_matches(matched)
         unrouted_count = self._unrouted_count(matched, group)
         record = yield from self._durable.recorder.keep(matched)
         self.unrouted_count += 0 if isinstance(record, Unfit) else unrouted_count
@@ -190,7 +212,8 @@ class BatchService:
         self, batch: OpenBatch, group: Sequence[Publication], spans: Spans, may_pause: bool
     ) -> Steps[None]:
         """Push the matches of some publications, and their events without any, to those who listen."""
-        if not (self._delivery.unmatched or self._delivery.active):
+        # Those who began to listen after a brief batch was accepted are not owed its matches.
+        if batch.is_brief or not (self._delivery.unmatched or self._delivery.active):
             return
         for publication, span in zip(group, spans, strict=True):
             merged, room_bytes = batch.matches(*span), None
@@ -255,7 +278,8 @@ class BatchService:
             Member(one.key[1], one.key[2], one.fingerprint, start - first)
             for one, (start, _) in zip(group, spans, strict=True)
         ]
-        moment = batch.catalogue, batch.counts, batch.version, batch.now_us
+        runs = batch.runs and batch.runs.between(first, spans[-1][1])
+        moment = batch.catalogue, batch.counts, batch.version, batch.now_us, runs.shapes if runs else None
         conditions = PublishedConditions(
             self._clear_when, members[0].publisher, Payload(*events, {}), size_bytes, *moment
         )
@@ -275,6 +299,8 @@ class BatchService:
             keys.positions,
             self._schema_now(),
             keys.values,
+            runs=runs,
+            match_count_max=self._config.limits.matches_per_batch_max,
         )
 
 
@@ -283,6 +309,9 @@ def replies_of(batch: OpenBatch) -> Answered:
     result, group = batch.result, batch.group
     directory = results.directory_of(result, len(group))
     batch.match_count = directory[0]
+    if batch.is_brief:
+        directory[2 :: results.DIRECTORY_WORDS] = counts = batch.match_counts()
+        batch.match_count = sum(counts)
     answered: Answered = []
     at, first = 1, 0
     for publication in group:

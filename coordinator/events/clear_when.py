@@ -21,14 +21,15 @@ from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.base.errors import ClusterError, PoisonBatchError, PubSubError
 from pubsub_cluster.base.grouping import distinct, run_starts
 from pubsub_cluster.base.tenants import tenant_of, unqualified
-from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW
+from pubsub_cluster.coordinator.events.row_endings import HAS_NO_CONDITION, UNKNOWN, EndingTable
+from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW, RowEndings
 from pubsub_cluster.coordinator.queues.routing.intake import RuleTexts
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.events import FlatEvent
-from pubsub_cluster.language.gaps import WRITTEN, encoded_ending, shared_ending
+from pubsub_cluster.language.gaps import WRITTEN, encoded_ending
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import take_payload
@@ -54,12 +55,11 @@ class RowConditions:
 
     Any change of a subscription gives it a new row, so an entry never becomes wrong. Rows with the same
     tenant and condition share a *number*, which is 0 until the row is looked up. With `with_gaps`, a rule
-    without a `clear_when` has its ending, which takes far longer to find. With `is_shared`, that is its
-    `shared_ending` if it has one.
+    without a `clear_when` has its ending, which takes far longer to find.
     """
 
-    def __init__(self, row_count: int, with_gaps: bool, is_shared: bool) -> None:
-        self.with_gaps, self.is_shared = with_gaps, is_shared
+    def __init__(self, row_count: int, with_gaps: bool) -> None:
+        self.with_gaps = with_gaps
         self.numbers = untouched_zeros(row_count, np.int32)
         self.entries: list[tuple[str | None, bytes | None]] = [(None, None)]  # no tenant if it is paused
         self._number_of: dict[tuple[str | None, bytes | None], int] = {}
@@ -89,13 +89,23 @@ class ClearWhenService:
         self.running: dict[int, bytes | PubSubError | None] = {}
         self.indexes: weakref.WeakKeyDictionary[CatalogueReader, HandleRows] = weakref.WeakKeyDictionary()
         self.readings = weakref.WeakKeyDictionary[CatalogueReader, Readings]()
-        self._known = weakref.WeakKeyDictionary[CatalogueReader, dict[tuple[bool, bool], RowConditions]]()
+        self._known = weakref.WeakKeyDictionary[CatalogueReader, dict[bool, RowConditions]]()
+        self._tables = weakref.WeakKeyDictionary[CatalogueReader, EndingTable]()
 
-    def known(self, catalogue: CatalogueReader, with_gaps: bool, is_shared: bool = False) -> RowConditions:
+    def known(self, catalogue: CatalogueReader, with_gaps: bool) -> RowConditions:
         """Return what earlier publications have found in a catalogue; the caller adds to it."""
-        found = (kinds := self._known.setdefault(catalogue, {})).get(kind := (with_gaps, is_shared))
+        found = (both := self._known.setdefault(catalogue, {})).get(with_gaps)
         if found is None or len(found.entries) > KNOWN_CONDITIONS_MAX:
-            found = kinds[kind] = RowConditions(len(catalogue.columns.handle), *kind)
+            found = both[with_gaps] = RowConditions(len(catalogue.columns.handle), with_gaps)
+        return found
+
+    def ending_table(self, catalogue: CatalogueReader) -> EndingTable:
+        """Do `known` for the tests that rows share."""
+        found, schema = self._tables.get(catalogue), self.registry.schema
+        if found is None or found.schema is not schema or found.size > KNOWN_CONDITIONS_MAX:
+            found = self._tables[catalogue] = EndingTable(
+                len(catalogue.columns.handle), schema, self.registry.limits
+            )
         return found
 
     def run(self, tests: ClearTests, publisher: str, now_us: int) -> Steps[I4]:
@@ -127,6 +137,7 @@ class PublishedConditions(msgspec.Struct):
     counts: CatalogueCounts
     version: int
     now_us: int
+    shapes: I8 | None = None  # see `MatchRuns`
     rows: dict[bytes | None, int] = {}  # one for each of the conditions that were last looked up
     # By workers and by whether the tests were of recoveries: a paused rule must not get a batch refused.
     spent_s: dict[bool, float] = {}
@@ -142,7 +153,21 @@ class PublishedConditions(msgspec.Struct):
             self.last_rows(handles),
             self.service.readings.setdefault(self.catalogue, Readings()),
         )
-        return readings.may_lack(self.catalogue, rows[rows != NO_ROW], self._values(events))
+        examples = (
+            events if self.shapes is None else events[np.unique(self.shapes[events], return_index=True)[1]]
+        )
+        return readings.may_lack(
+            self.catalogue, rows[rows != NO_ROW], self._values(events), self._values(examples)
+        )
+
+    def have(self, attribute: str, events: I8) -> Steps[Mask]:
+        """See `Conditions`."""
+        found: list[bool] = []
+        for first in range(0, len(events), TASK_EVENTS):
+            if first:
+                yield None
+            found += [bool(one.get(attribute)) for one in self._values(events[first : first + TASK_EVENTS])]
+        return np.array(found, np.bool_)
 
     def _values(self, events: I8) -> Iterator[FlatEvent]:
         (header, buffers, _), registry = take_payload(self.events, events), self.service.registry
@@ -162,17 +187,27 @@ class PublishedConditions(msgspec.Struct):
         self.rows = dict(zip(conditions, rows.tolist(), strict=True))
         return rows, conditions
 
-    def most_common(self, handles: U4, known_rows: I4, with_gaps: bool) -> Steps[tuple[bytes | None, I4]]:
+    def endings(self, rows: I4, with_gaps: Mask) -> Steps[RowEndings]:
         """See `Conditions`."""
-        rows, known = known_rows.copy(), self.service.known(self.catalogue, with_gaps, is_shared=with_gaps)
-        if len(unknown := ((rows == NO_ROW) | (rows >= self.counts.rows)).nonzero()[0]):
-            rows[unknown] = self.last_rows(handles[unknown])
-        numbers = yield from self._numbers(known, rows)
-        number = int(np.bincount(numbers).argmax())
-        tenant, condition = known.entries[number]
-        rows[numbers != number] = NO_ROW
-        self.rows = {condition: int(rows.max())}
-        return condition if tenant == tenant_of(self.publisher) else None, rows
+        table, at = self.service.ending_table(self.catalogue), self.may_match(rows).nonzero()[0]
+        new = distinct(rows[at][table.test[rows[at]] == UNKNOWN])
+        if not self.exist:
+            table.test[new], new = HAS_NO_CONDITION, new[:0]
+        for first in range(0, len(new), LOOKED_UP_ROWS):
+            if first:
+                yield None
+            offsets, text = self.catalogue.subscription_ids(some := new[first : first + LOOKED_UP_ROWS])
+            table.add_conditions(some, (yield from self._details(some, split_text(offsets.tolist(), text))))
+        if len(lacking := rows[at][with_gaps[at] & (table.test[rows[at]] == HAS_NO_CONDITION)]):
+            table.derive(self.catalogue, lacking)
+        test = np.zeros(len(rows), np.int32)
+        test[at] = table.test[rows[at]]
+        at = at[(test[at] > 0) & np.isnan(table.bound[rows[at]])] if self.exist else at[:0]
+        examples = dict(zip(test[at].tolist(), rows[at].tolist(), strict=True))
+        self.rows = {
+            one: row for number, row in examples.items() if isinstance(one := table.tests[number], bytes)
+        }
+        return RowEndings(test, table.bound[rows], table.tests)
 
     def recoveries(self, handles: U4, default: bytes | None) -> Steps[list[bytes | None]]:
         """See `Conditions`."""
@@ -221,7 +256,7 @@ class PublishedConditions(msgspec.Struct):
             conditions = [condition for _, condition in details]
             if known.with_gaps:
                 places = [at for at, detail in enumerate(details) if detail == (True, None)]
-                endings = yield from self._endings(some[places], known.is_shared)
+                endings = yield from self._endings(some[places])
                 for at, ending in zip(places, endings, strict=True):
                     conditions[at] = ending
             tenants = [
@@ -232,11 +267,11 @@ class PublishedConditions(msgspec.Struct):
         numbers: I4 = known.numbers[rows] * is_visible
         return numbers
 
-    def _endings(self, rows: I4, is_shared: bool) -> Steps[list[bytes | None]]:
+    def _endings(self, rows: I4) -> Steps[list[bytes | None]]:
         """Return the ending of each row. Only the log has that of a rule which is not plain."""
-        catalogue, derive = self.catalogue, shared_ending if is_shared else encoded_ending
+        catalogue = self.catalogue
         found = [
-            derive(catalogue.normal_form(row)) if is_shared or is_plain else None
+            encoded_ending(catalogue.normal_form(row)) if is_plain else None
             for row, is_plain in zip(rows.tolist(), are_plain(catalogue, rows).tolist(), strict=True)
         ]
         if places := [at for at, ending in enumerate(found) if ending is None]:

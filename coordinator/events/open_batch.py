@@ -16,8 +16,10 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.coordinator.events.publish_queue import Publication
 from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.shm.buffers.results import matches_of
+from pubsub_cluster.shm.buffers.match_runs import MatchRuns, arrays_in
+from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of, matches_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.workers.messages import Chaining
 
 Answered: TypeAlias = list[tuple[Publication, Reply]]
 
@@ -45,6 +47,8 @@ class OpenBatch(msgspec.Struct):
         A `SecondMatch` waits for its `result` or `error`.
     second_version : int
         Of its publications' latest second match.
+    chaining : Chaining or None
+        What its task asks for. If a key is repeated, its result then has `runs`.
     """
 
     group: list[Publication]
@@ -63,6 +67,38 @@ class OpenBatch(msgspec.Struct):
     is_second: bool = False
     error: PubSubError | None = None
     second_version: int = 0
+    chaining: Chaining | None = None
+    runs: MatchRuns | None = None
+
+    def take(self, result: bytes) -> None:
+        """Keep the worker's result."""
+        self.result = result
+        if self.chaining is not None and (arrays := arrays_in(result)):
+            self.runs = MatchRuns.of_trailer(arrays)
+
+    @property
+    def is_brief(self) -> bool:
+        """Whether its result has only `runs`, and `matches` has none."""
+        return self.runs is not None and self.chaining is not None and self.chaining.is_brief
+
+    @property
+    def listed_count(self) -> int:
+        """How many matches there are to go through one by one, or runs outside of bases."""
+        runs = self.runs if self.is_brief else None
+        return self.match_count if runs is None else len(runs.rows) - runs.bounds.item(len(runs.tokens))
+
+    def match_counts(self) -> list[int]:
+        """Return the matches of each publication."""
+        if self.runs is None or not self.is_brief:
+            return directory_of(self.result, len(self.group))[2::DIRECTORY_WORDS]
+        before = [0, *self.runs.counts().cumsum().tolist()]
+        return [before[stop] - before[first] for first, stop in self.spans()]
+
+    def runs_between(self, first: int, stop: int) -> MatchRuns:
+        """Return the matches of some events, also if it `is_brief`."""
+        return (
+            self.runs.between(first, stop) if self.runs else MatchRuns.of_matches(*self.matches(first, stop))
+        )
 
     def spans(self) -> Iterator[tuple[int, int]]:
         """Yield the first and the stop event of each publication."""

@@ -254,6 +254,9 @@ class PublishHandler:
         catalogue, version = self.registry.catalogue, self.registry.version
         counts, plan = catalogue.counts(), plan_of(group, catalogue)
         source: Source
+        chaining = batches.chaining_of(group)
+        if chaining is not None and not scheduler.pool_manager.pool.has_kernels:
+            chaining = None
         is_one_event = len(group) == 1 and first.form.is_one_row and task_queue is None
         # Slow tasks run in forks, whose number only the chunks limit.
         if is_one_event and not scheduler.slow_batches:
@@ -263,16 +266,14 @@ class PublishHandler:
             source = chunk_idx = batches.place(group)
             event_count = sum([publication.form.event_count for publication in group])
             is_large = sum([publication.size_bytes for publication in group]) >= SHARED_SCAN_BYTES_MIN
-            shares_scan = is_large and event_count > 1 and first.form.format != "columns"
+            shares_scan = is_large and event_count > 1 and first.form.format != "columns" and chaining is None
         now_us = batches.clock.at(first.at)
-        work = Work(
-            source, event_count, plan, len(group) > 1, task_queue, self._sharing(group, now_s), shares_scan
-        )
+        sharing = self._sharing(group, now_s)
+        work = Work(source, event_count, plan, len(group) > 1, task_queue, sharing, shares_scan, chaining)
         batch_no, instructions = scheduler.batch_accepted((counts, version, now_us), work, now_s)
         reader = self.resources.catalogue_reader
-        batches.open[batch_no] = OpenBatch(
-            group, event_count, scheduler.current, version, counts, now_us, chunk_idx, reader
-        )
+        batch = OpenBatch(group, event_count, scheduler.current, version, counts, now_us, chunk_idx, reader)
+        batches.open[batch_no], batch.chaining = batch, chaining
         if self.retained.active:
             self.retained.placed(batch_no, group)
         self.carry_out(instructions)
@@ -290,7 +291,8 @@ class PublishHandler:
     def done(self, batch_no: int, result: bytes) -> None:
         """Finish a matched batch: notify, reply, then release or sample its chunk."""
         batch = self.batches.open.pop(batch_no)
-        batch.result, first = result, batch.group[0]
+        batch.take(result)
+        first = batch.group[0]
         if batch.is_second:
             return
         try:
@@ -391,7 +393,7 @@ class PublishHandler:
                 deliveries[0].end(deliveries[0].reply)
                 return True
         group, spans = _parts_of(deliveries)
-        if batch.match_count > STEP_MATCHES and not batch.is_counted:
+        if batch.listed_count > STEP_MATCHES and not batch.is_counted:
             yield from self.ledger.count_in_steps(batch)
         # The queues decide and record before listeners hear, because a refused batch must notify nobody.
         record = yield from self.batches.record(batch, group, spans, first)

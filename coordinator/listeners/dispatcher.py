@@ -83,6 +83,11 @@ class Dispatcher:
         """Whether there are any listeners, present or expected back."""
         return self.listeners.has_owners
 
+    def is_heard(self, tenant: str) -> bool:
+        """Return whether anybody listens to a tenant's matches or unmatched events, or is expected back."""
+        unmatched = self.unmatched.get(tenant)
+        return bool(self.listeners.owner_counts[tenant] or (unmatched is not None and unmatched.count))
+
     def listen(
         self,
         identity: bytes,

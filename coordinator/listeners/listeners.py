@@ -103,6 +103,7 @@ class Listeners:
         self._free_numbers: deque[int] = deque()
         self._absent: dict[str, float] = {}  # owners whose connection has vanished, with when; oldest first
         self._tenant_counts: Counter[str] = Counter()
+        self.owner_counts: Counter[str] = Counter()  # by tenant, with the absent ones
         self._streams: dict[str, ListenedOwner] = {}  # by tenant
         self.count = 0
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
@@ -197,6 +198,7 @@ class Listeners:
     def _enter(self, owner: str) -> ListenedOwner:
         heard = self._by_owner[owner] = ListenedOwner(owner, unqualified(owner), self._free_number())
         self._by_number[heard.number] = heard
+        self.owner_counts[tenant_of(owner)] += 1
         if is_stream(owner):
             self._streams[tenant_of(owner)] = heard
         self._number_of_owner.clear()
@@ -205,6 +207,7 @@ class Listeners:
     def _leave(self, heard: ListenedOwner) -> None:
         if not (heard.listeners or heard.owner in self._absent):
             del self._by_owner[heard.owner]
+            self.owner_counts[tenant_of(heard.owner)] -= 1
             if is_stream(heard.owner):
                 del self._streams[tenant_of(heard.owner)]
             self._by_number[heard.number] = None

@@ -519,13 +519,13 @@ def _queue_for_leader(batch: Batch) -> None:
 
 def _task(worker: Worker, run: TaskAttempt, batch: Batch) -> SendWorker:
     work, shards = batch.work, batch.pool.shards
-    source, plan, scan = work.source, work.plan, batch.scan
+    source, plan, scan, chaining = work.source, work.plan, batch.scan, work.chaining
     if len(batch.results) == shards:
         source, scan = wire.ShardResults(work.event_count, batch.results), wire.Scan.OWN
     elif shards > 1:
-        plan = b""
+        plan, chaining = b"", chaining and wire.Chaining(chaining.keys, chaining.is_brief, is_last=False)
     task = wire.Task(
-        run.task_id, batch.generation, *batch.moment, source, run.slot_idx, work.sharing, plan, scan
+        run.task_id, batch.generation, *batch.moment, source, run.slot_idx, work.sharing, plan, scan, chaining
     )
     return SendWorker(worker.worker_idx, task)
 

@@ -15,7 +15,7 @@ import msgspec
 from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.coordinator.scheduling.fair_queue import FairQueue
 from pubsub_cluster.system.memory import GrowingBuffer
-from pubsub_cluster.workers.messages import Compiling, Counts, Scan, Sharing, Source
+from pubsub_cluster.workers.messages import Chaining, Compiling, Counts, Scan, Sharing, Source
 
 HISTORY_LENGTH = 64
 LEAVING_RETRY_AFTER_S = 0.1
@@ -257,6 +257,7 @@ class Work(msgspec.Struct, frozen=True, gc=False):
     task_queue: str | None = None
     sharing: Sharing = Sharing.NOBODY
     shares_scan: bool = False
+    chaining: Chaining | None = None
 
 
 class Batch(msgspec.Struct):

@@ -27,16 +27,18 @@ class SummaryReader:
 
     def __init__(self, registry: Registry, store: ChangeLog) -> None:
         self._registry, self._store = registry, store
+        self.is_reading = False  # `read_all` has yet to reach some rows
         registry.summaries()
 
     def read_all(self, snapshot_version: int, is_urgent: Callable[[], bool]) -> Steps[None]:
         """Read the changes up to a version."""
-        following = 1
+        following, self.is_reading = 1, True
         with contextlib.suppress(StoreError):  # the background check reports damage
             while following <= snapshot_version:
                 yield None if is_urgent() else PAUSE_S
                 changes, following = self._store.changes_from(following, SLICE_CHANGES)
                 self._take(changes, {})
+        self.is_reading = False
 
     def read(self, rows: I4, skip_damaged: bool = False) -> None:
         """Read some rows, and the live ones that are stored beside them; raises `StoreError`."""

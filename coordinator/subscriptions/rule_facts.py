@@ -157,9 +157,13 @@ class RuleFacts:
             if not found:
                 return
 
+    def are_current(self, versions: set[int]) -> bool:
+        """Return whether no subscription has changed since any of some versions."""
+        return versions <= {self._registry.version}
+
     def any_changed(self, tenant: str, named: Iterable[Named], versions: set[int]) -> Steps[bool]:
         """Return whether any of some subscriptions is gone, or has been edited after any of the versions."""
-        if versions <= {self._registry.version}:
+        if self.are_current(versions):
             return False
         version = min(versions)
         matches = (

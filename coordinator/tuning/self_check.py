@@ -56,7 +56,7 @@ class SelfCheck:
         if event_idx in batch.refused:
             return None
         self._at_s = now_s
-        found = batch.matches(event_idx, event_idx + 1).rows
+        found = batch.runs_between(0, batch.event_count).rows_of(event_idx, batch.catalogue.columns.handle)
         if len(found) > MATCHES_MAX:
             return None
         rows: list[int] = found.tolist()

@@ -8,7 +8,6 @@ it leaves out no alert.
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping
 from typing import NamedTuple
 
 import numpy as np
@@ -30,11 +29,11 @@ from pubsub_cluster.alerts.transitions import (
     minds_misses,
     store,
 )
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 
 _ALARM_MIN = min(Alarm).value
-_ANY_TIME = INT64_MIN, INT64_MAX
 
 
 class AtRest(NamedTuple):
@@ -45,13 +44,13 @@ class AtRest(NamedTuple):
 
 
 def at_rest(
-    alerts: Alerts, policies: Policies, now: Now, spans_us: Mapping[int, tuple[int, int]] = {}
+    alerts: Alerts, policies: Policies, now: Now, span_us: tuple[I8 | int, I8 | int] = (INT64_MIN, INT64_MAX)
 ) -> AtRest:
     """Judge alerts whose notifications are in no digest.
 
     While none of its times runs out, an alert behaves like one that was stored a moment ago. So the rule is
-    asked about one such alert of each kind. For each queue with `event_time`, `spans_us` has the earliest and
-    the latest time of the events.
+    asked about one such alert of each kind. With `event_time`, `span_us` has the earliest and the latest
+    time of each alert's events.
     """
     has_seen, slots = alerts.seen != 0, policies.slots(alerts.queue)
     has_told = (alerts.told != 0) & ~(has_seen & policies.column("notifies_once")[slots])  # that time stays
@@ -60,9 +59,7 @@ def at_rest(
     keeps_cooldown = is_running(alerts.told, cooldown_us, now)
     in_event_time = has_told & policies.column("has_event_time")[slots]
     if in_event_time.any():  # such a cooldown ends at a match outside it, or else when its key expires
-        queues = distinct(alerts.queue)
-        spans = np.array([spans_us.get(queue, _ANY_TIME) for queue in queues.tolist()], np.int64)
-        earliest_us, latest_us = spans[queues.searchsorted(alerts.queue)].T
+        earliest_us, latest_us = span_us
         covers_events = (alerts.told <= earliest_us) & (latest_us < alerts.told + cooldown_us)
         if_matched = if_matched & (covers_events | ~in_event_time)
         key_lives = has_seen | is_running(alerts.since, policies.column("ttl_s")[slots] * SECOND_US, now)

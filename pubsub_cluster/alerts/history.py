@@ -13,6 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from itertools import repeat
 from typing import NamedTuple
 
 import numpy as np
@@ -31,16 +32,19 @@ TESTED_PER_KEY_MAX = 1_000
 class Matches(NamedTuple):
     """Matches, each for one queue. Those of one subscription and queue are in the order in which they count.
 
-    `event` is an index into `Batch.keys`, and `rule` is as in `Alerts`.
+    `event` is an index into `Batch.keys`, and `rule` is as in `Alerts`. With `span`, a match also stands for
+    its rule's matches at the next events of its key, so many in all. None of those may be news.
     """
 
     event: I8
     rule: U8
     queue: U4
+    span: I8 | None = None
 
     def take(self, chosen: I8 | Mask) -> Matches:
         """Return some of the matches."""
-        return Matches(self.event[chosen], self.rule[chosen], self.queue[chosen])
+        span = None if self.span is None else self.span[chosen]
+        return Matches(self.event[chosen], self.rule[chosen], self.queue[chosen], span)
 
 
 class Batch(NamedTuple):
@@ -155,7 +159,12 @@ def histories_of(batch: Batch) -> tuple[list[History], list[Question]]:
         if key in events_by_key:
             events_by_key[key].append(event)
     counting: dict[tuple[int, int], list[int]] = {}
-    event_of_match = batch.matches.event.tolist()
+    matches = batch.matches
+    stretches = list(
+        zip(
+            matches.event.tolist(), repeat(1) if matches.span is None else matches.span.tolist(), strict=False
+        )
+    )
     for history in histories:
         events = events_by_key[history.key]
         is_late, places = batch.late.get(history.queue), batch.places.get(history.queue)
@@ -168,7 +177,7 @@ def histories_of(batch: Batch) -> tuple[list[History], list[Question]]:
             events = counting[name]
         is_change = batch.changes.get(history.queue)
         changes = [] if is_change is None else is_change[events].nonzero()[0].tolist()
-        _add_events(history, events, changes, place_of, event_of_match, questions)
+        _add_events(history, events, changes, place_of, stretches, questions)
     return histories, questions
 
 
@@ -213,19 +222,20 @@ def _add_events(
     events: list[int],
     changes: list[int],
     place_of: Callable[[int], int] | None,
-    event_of_match: list[int],
+    stretches: list[tuple[int, int]],
     questions: list[Question],
 ) -> None:
     """Go through the events of an alert's key. There are none if its matches have no key.
 
-    `changes` has the places among them of those that change a watched value.
+    `changes` has the places among them of those that change a watched value. `stretches` has each match's
+    event and span.
     """
     if len(history.matches) == len(events) > 2 and not (history.policy.has_event_time or changes):
         # No time passes between them, so only the first can be news, and only the last is kept.
         history.matches, events = [history.matches[0], history.matches[-1]], [events[0], events[-1]]
     start = 0
     for match in history.matches:
-        event = event_of_match[match]
+        event, span = stretches[match]
         stop = bisect_left(events, place_of(event) if place_of else event, start, key=place_of)
         if start < stop:
             _add_misses(history, events, changes, start, stop, questions)
@@ -236,7 +246,7 @@ def _add_events(
         history.add(Happening.MATCH, event)
         if not events:  # no later event is about the same thing
             history.add(Happening.MISS, event)
-        start = stop + 1
+        start = stop + span
     if start < len(events):
         _add_misses(history, events, changes, start, len(events), questions)
 

@@ -34,7 +34,7 @@ class Newcomers:
         """Return the decision about the whole batch, given that about `models`."""
         if not self._groups:
             return decision
-        (event, rule, queue), keys, after = self._batch.matches, self._batch.keys, decision.after
+        (event, rule, queue, _), keys, after = self._batch.matches, self._batch.keys, decision.after
         is_notified = np.zeros(len(event), np.bool_)
         is_notified[self._decided] = decision.is_notified
         sources, copied = [np.arange(after.size)], [event[:0]]  # rows of the decision, and further matches
@@ -59,7 +59,7 @@ class Newcomers:
 
 def _newcomers_by_queue(batch: Batch) -> list[I8]:
     """Return their indices in `Batch.matches`. With `event_time`, each event's own time matters too."""
-    event, _, queue = batch.matches
+    event, _, queue, _ = batch.matches
     if len(event) < NEWCOMERS_MIN:
         return []
     keys = np.sort(np.concatenate((batch.keys, batch.known.key)))

@@ -162,9 +162,22 @@ class Runs(NamedTuple):
             shared = Alerts._make([column.repeat(self.counts) for column in shared])
         return shared._replace(rule=self.rules.copy(), sequence=shared.sequence | self.lows)
 
+    def part(self, at: I8) -> Runs:
+        """Return some of the alerts, given ascending, without their packs."""
+        counts = lengths_of(at.searchsorted(self.run_bounds))
+        kept = counts.nonzero()[0]
+        bounds = _bounds(counts[kept])
+        return Runs(
+            Packs(), self.shared.take(kept), counts[kept], self.rules[at], self.lows[at], bounds, bounds[:1]
+        )
+
+    def runs_of(self, at: I8) -> I8:
+        """Return the run of each of some alerts."""
+        return self.run_bounds[1:].searchsorted(at, "right")
+
     def take(self, at: I8) -> Alerts:
         """Return some of the alerts."""
-        shared = self.shared.take(self.run_bounds[1:].searchsorted(at, "right"))
+        shared = self.shared.take(self.runs_of(at))
         return shared._replace(rule=self.rules[at], sequence=shared.sequence | self.lows[at])
 
 

@@ -141,6 +141,11 @@ class Policy(Struct, frozen=True, cache_hash=True):
         return not (self.is_digest or self.listens)
 
     @property
+    def keeps_events(self) -> bool:
+        """Whether it matters which is the latest match, because a later message may show its event."""
+        return self.is_digest or self.holds or self.listens
+
+    @property
     def has_alarms(self) -> bool:
         """Whether an alert's end must be known for certain, because it has a message or retires a device."""
         return self.notifies_cleared or self.listens
@@ -214,8 +219,8 @@ def step(
             return _on_match(policy, _at_event_time(policy, alert, event_us), event_us)
         case Happening.MATCH:
             return _on_match(policy, alert, now.at_us)
-        case Happening.MISS_IN_BETWEEN:
-            return alert, Action.NOTHING
+        case Happening.MISS_IN_BETWEEN:  # a change counts only for its own event, as it does between batches
+            return replace(alert, has_changed=False) if alert.has_changed else alert, Action.NOTHING
         case Happening.MISS if policy.listens:  # only `clear_when` retires a device
             return alert, Action.NOTHING
         case Happening.MISS | Happening.MISS_THAT_CLEARS:

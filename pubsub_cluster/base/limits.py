@@ -56,7 +56,7 @@ class Limits:
     subscriptions_per_request_max : int
         Changes of the catalogue in one request.
     matches_per_batch_max : int
-        (event, subscription) pairs that one batch may give; beyond it the batch is refused.
+        (event, subscription) pairs that one batch may list; beyond it the batch is refused.
     subscriptions_max : int
         Live subscriptions; the catalogue has room for twice as many rows. A cluster lowers the default, with
         a warning, if its address space is too small.

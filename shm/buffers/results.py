@@ -15,6 +15,7 @@ import struct
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.errors import LimitError
 
 PLAN_ENTRY = struct.Struct("<4i")
 """Event count, body kind, bytes to skip at the start of each id, and the owner whose matches are shown."""
@@ -41,3 +42,15 @@ def row_bytes_of(result: bytes, event_count: int, publication_count: int, match_
     """Return the rows without making an array."""
     start = 8 * (2 + DIRECTORY_WORDS * publication_count + event_count)
     return memoryview(result)[start : start + 4 * match_count]
+
+
+def check_match_count(count: int, limit: int) -> None:
+    """Raise `LimitError` if a batch has more matches than the limit."""
+    if count > limit:
+        raise LimitError(
+            "the batch produces too many matches",
+            seen=count,
+            limit=limit,
+            remedy="Publish fewer events at a time.",
+            limit_name="matches_per_batch_max",
+        )

@@ -8,14 +8,15 @@ from collections.abc import Iterable
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import I4, I8, expand_slices
-from pubsub_cluster.base.grouping import distinct
+from pubsub_cluster.base.arrays import I4, I8, U8, expand_slices
+from pubsub_cluster.base.grouping import distinct, mixed
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.checks.storage import SHAPE, expression_of_shape
 from pubsub_cluster.language.compiler.denormalise import atom_of
 from pubsub_cluster.language.expression import Atom, Expression, Operator, Or
 from pubsub_cluster.language.gaps import has_kind, readings_of
-from pubsub_cluster.language.predicate import Predicate, PredicateKind
+from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
 from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS, FLAG_HAS_HI, FLAG_HAS_LO, TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
@@ -43,6 +44,29 @@ def are_plain(catalogue: CatalogueReader, rows: I4) -> npt.NDArray[np.bool_]:
     return is_plain
 
 
+def forms_without_thresholds(catalogue: CatalogueReader, rows: I4) -> U8:
+    """Return a hash that is equal for rows whose conditions differ only in the numbers of their ranges."""
+    columns, (literals, counts) = catalogue.columns, _literals(catalogue, rows)
+    numbers = literals.clip(0) >> 1
+    low, high = columns.predicate_lo_whole[numbers], columns.predicate_hi_whole[numbers]
+    flags = columns.predicate_flags[numbers]
+    is_point = (flags & _ENDS == _ENDS) & (low == high)
+    is_point &= columns.predicate_lo_part[numbers] == columns.predicate_hi_part[numbers]
+    is_threshold = (
+        (literals >= 0) & (columns.predicate_kind[numbers] == _RANGE) & (flags & _ENDS > 0) & ~is_point
+    )
+    is_threshold &= (
+        (columns.predicate_value_kind[numbers] == ValueKind.NUMBER) & (low > INT64_MIN) & (high < INT64_MAX)
+    )
+    kinds = 1 << 62 | columns.predicate_attribute[numbers].astype(np.int64) << 9 | flags.astype(np.int64) << 1
+    hashes = mixed(
+        np.where(is_threshold, kinds | literals & 1, literals.astype(np.int64) + (1 << 40)).astype(np.uint64)
+    )
+    sums = np.append(np.uint64(0), hashes.cumsum())[np.append(0, counts.cumsum())]
+    found: U8 = sums[1:] - sums[:-1]
+    return found
+
+
 def _literals(catalogue: CatalogueReader, rows: I4) -> tuple[I4, I8]:
     """Return the literals of some rows, and how many each has. A program's operators are negative."""
     columns = catalogue.columns
@@ -60,8 +84,17 @@ class Readings:
     def __init__(self) -> None:
         self._known: dict[int, list[Test]] = {}
 
-    def may_lack(self, catalogue: CatalogueReader, rows: I4, events: Iterable[Values]) -> bool:
-        """Return False if all events have all readings of some rows. Without readings, none is looked at."""
+    def may_lack(
+        self,
+        catalogue: CatalogueReader,
+        rows: I4,
+        events: Iterable[Values],
+        examples: Iterable[Values] | None = None,
+    ) -> bool:
+        """Return False if all events have all readings of some rows. Without readings, none is looked at.
+
+        `examples` has one of the events for each set of attributes and kinds of value that they have.
+        """
         columns, (literals, _) = catalogue.columns, _literals(catalogue, rows)
         numbers = distinct(literals[literals >= 0]) >> 1
         kind, operator = columns.predicate_kind[numbers], columns.predicate_operator[numbers]
@@ -88,6 +121,8 @@ class Readings:
             tests.update(self._known[name])
             if len(tests) > TESTED_MAX:
                 return True
+        if examples is not None and not is_own.any():  # no reading depends on a value
+            events = examples
         return bool(tests) and not all(test(event) for event in events for test in tests)
 
 

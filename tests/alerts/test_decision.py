@@ -134,7 +134,7 @@ def test_an_alert_at_rest_is_one_that_the_decision_leaves_alone():
         for events, now in batches(seed):
             numbers = [events[0][0] - 4 * (events[0][0] % 3 == 0), events[-1][0]]  # a clock may step back
             span_us = min(numbers) * SECOND_US, max(numbers) * SECOND_US
-            for at, rests in enumerate(at_rest(stored, policies, now, {1: span_us})):
+            for at, rests in enumerate(at_rest(stored, policies, now, span_us)):
                 resting = stored.take(rests & (stored.key == 1))
                 own = [(number, 1, [] if at else resting.handles().tolist()) for number in numbers]
                 messages, after = decided(policies, resting, own, now)
@@ -149,5 +149,5 @@ def test_alerts_rest_during_a_cooldown_in_event_time():
     policies, now = Policies({1: Policy.of(settings)}), Now(10**15, 10**15)
     _, stored = decided(policies, NO_ALERTS, [(100, 1, [1, 2]), (101, 1, [1])], now)
     for seconds, steady in ([100, 159], [1, 2]), ([99, 110], []), ([110, 160], []):
-        rests = at_rest(stored, policies, now, {1: tuple(one * SECOND_US for one in seconds)})
+        rests = at_rest(stored, policies, now, tuple(one * SECOND_US for one in seconds))
         assert [stored.take(mask).handles().tolist() for mask in rests] == [steady, [2]]

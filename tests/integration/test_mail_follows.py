@@ -10,6 +10,8 @@ from pubsub_cluster.coordinator.queues.deduplication.sweep import Sweep
 from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
 from pubsub_cluster.coordinator.queues.routing import intake
 from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.lost_host import backup_path
+from tests.support.recovery import recover
 
 HOUR, DAY = 3_600, 86_400
 
@@ -355,3 +357,38 @@ def test_a_digest_keeps_its_time_after_all_entries_were_withdrawn(site, client):
     assert not site.received("q")
     site.wait(DAY)
     assert site.mailed("q") == [(2, "s")]
+
+
+@pytest.mark.parametrize("watch", [None, "price"])
+def test_keys_are_as_new_after_a_recovery_as_they_were_before(site, watch):
+    def publish(*keys):
+        site.client.publish([{"id": key, "price": 5} for key in keys])
+
+    site.client.queue_put("mail", key="id", notify_new=True, watch=watch)
+    site.client.publish([{"id": "old", "price": price} for price in (9, 5)])
+    for name, key in ("first", "between"), ("second", "late"):
+        site.client.subscribe("price < 6", id=name, owner=name, enabled=False)
+        with backup_path(site.cluster) as path:
+            site.client.backup(path, full=True)
+            recover(site.cluster, path)
+        site.client = site.cluster.client()
+        site.wait(1)
+        site.client.update(name, enabled=True)
+        publish(key)
+    publish("old", "between")
+    assert sorted(site.mailed("mail")) == [("between", "first"), ("late", "first"), ("late", "second")]
+
+
+@pytest.mark.parametrize("is_one_batch", [True, False])
+def test_a_change_at_an_event_with_a_gap_spares_the_next_match_no_hold(site, client, is_one_batch):
+    client.queue_put("q", key="id", hold_s=60, watch="price")
+    client.subscribe("kind = 'a'")
+    client.publish({"id": 1, "kind": "a", "price": 5})
+    site.wait(61)
+    assert len(site.received("q")) == 1
+    events = [{"id": 1, "price": 6}, {"id": 1, "kind": "a", "price": 6}]
+    for batch in [events] if is_one_batch else events:
+        client.publish(batch)
+    assert site.received("q") == []
+    site.wait(61)
+    assert len(site.received("q")) == 1

@@ -207,7 +207,7 @@ class Worker(Child):
         try:
             matched = _result_of(self._interpreter.steps(task, catalogue))
             writer = ResultWriter(catalogue.reader, is_compiled=False)
-            page = self._pages.write_first(task, writer, matched.offsets, matched.rows)
+            page = self._pages.write_first(task, writer, matched.offsets, matched.rows, matched.trailer)
         except PubSubError as error:
             self.send(wire.TaskFailed(task.task_id, error.to_dict()))
             return

@@ -30,7 +30,9 @@ TINY = {
     "queues.consuming.searches": {"STEP_ROWS": (30,)},
     "queues.recording.recorder": {"OUTSTANDING_MAX": (2, 4)},
     "queues.backlog.shares": {"SEARCHED_STATES": (4,)},
-    "queues.deduplication.known_rows": {"KNOWN_SIZE_BYTES": (0, 500)},
+    "queues.deduplication.bases": {"KNOWN_SIZE_BYTES": (0, 500), "STEP_ROWS": (4,)},
+    "queues.deduplication.comparison": {"STEP_PAIRS": (4,), "NEW_PAIRS_MAX": (3, 30)},
+    "queues.deduplication.crowding": {"FIRST_EVENTS_MIN": (2,), "MATCHES_PER_RUN_MIN": (0,)},
     "queues.deduplication.key_filter": {"SIZE_BYTES": (4, 64)},
     "queues.store.state.reading": {"LISTED_KEYS": (3,)},
     "queues.deduplication.table": {
@@ -40,10 +42,10 @@ TINY = {
         "READ_SIZE_BYTES": (200,),
         "STALE_BITS_MIN": (-40,),
     },
-    "queues.store.state.writing": {"DELETED_ROWS": (3,), "DELETED_MARKS": (6,), "KEPT_SIZE_BYTES": (1,)},
-    "queues.deduplication.difference": {
+    "queues.store.state.writing": {"DELETED_ROWS": (3,), "DELETED_MARKS": (6,), "KEPT_SIZE_BYTES": (1, 60)},
+    "queues.deduplication.selection": {
         "MERGED_ALERTS_MAX": (0, 1),
-        "STEP_MATCHES": (4,),
+        "SPARSE_RATIO": (1,),
         "LARGE_BATCH_MATCHES_MIN": (0,),
     },
     "queues.recording.large_batches.buckets": {"STEP_MATCHES": (8, 32)},
@@ -90,6 +92,7 @@ def shrink(patch, random):
     if random.random() < TINY_SHARE:
         chosen["alerts.packing", "PACK_ALERTS_MAX"] = 4
         chosen["alerts.copying", "COPIED_MIN"] = chosen["alerts.columns", "COMPARED_MIN"] = 2
+        chosen["workers.chains.run_finder", "BASE_ROWS_MIN"] = 1
         chosen["alerts.newcomers", "NEWCOMERS_MIN"] = 2
     for (module, name), value in (PACE | chosen).items():
         for holder in _holders(module, name):

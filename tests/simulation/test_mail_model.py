@@ -10,7 +10,10 @@ from pubsub_cluster.alerts import copying, newcomers
 from pubsub_cluster.coordinator.queues.deduplication import planning, table
 from pubsub_cluster.coordinator.queues.recording.large_batches import buckets
 from tests.simulation.cluster import SimulatedCluster
+from tests.simulation.lost_host import backup_path
+from tests.support.crowding import treat_keys_as_crowded
 from tests.support.notification_model import Model
+from tests.support.recovery import recover
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 STEPS = 120
@@ -47,7 +50,8 @@ def shown(event):
 
 
 class History:
-    def __init__(self, cluster, site, seed):
+    def __init__(self, cluster, site, seed, is_crowded):
+        self.is_crowded, self.latest = is_crowded, {}
         self.cluster, self.random, self.model = cluster, random.Random(f"{site} {seed}"), Model()
         self.tenant = self.random.choice(["default", "acme"])
         self.client, self.now = cluster.client(tenant=self.tenant), datetime(2040, 1, 2, tzinfo=UTC)
@@ -72,9 +76,35 @@ class History:
         return event | {"id": key, "n": self.count, "t": self.count - 20 * (self.random.random() < 0.1)}
 
     def publish(self):
-        keys = range(self.count // 25, self.count // 25 + 3)
+        first = self.count // (100 if self.is_crowded else 25)
+        keys = range(first, first + 3)
         events = [self.event(key) for key in self.random.sample(keys, self.random.choice([1, 1, 3]))]
-        self.both("publish", events, at=self.now)
+        if not self.is_crowded:
+            self.both("publish", events, at=self.now)
+            return
+        repeated = self.random.choices(keys[:2], k=self.random.choice([0, 3, 8]))
+        events += [self.tick(key) for key in repeated if not self.is_moving(key)]
+        # Late events that rise would pass for a new clock, which only the model sees beside newer ones.
+        events = [one | {"t": 0} if one["t"] < one["n"] else one for one in events]
+        events.sort(key=lambda one: one["t"])  # the model has no batches, in which `order_by` would do so
+        self.calls.append(("publish", events, self.now))
+        self.model.publish(events, at=self.now)
+        self.client.publish(events, at=self.now, answer=self.random.choice(["none", "none", "handles"]))
+
+    def is_moving(self, key):
+        """An alert that ends and begins again within one batch stays in the queue that its rule has left."""
+        alerts = self.model.alerts.get((("id",), (str(key),)), {})
+        return any(
+            not self.model.takes(self.model.queues[name], self.model.subscriptions[id]) for id, name in alerts
+        )
+
+    def tick(self, key):
+        """Return an event that mostly repeats the values of its key's last one."""
+        event = self.event(key)
+        if key in self.latest and self.random.random() < 0.6:
+            event = self.latest[key] | {"n": event["n"], "t": event["t"]}
+        self.latest[key] = event
+        return event
 
     def save(self):
         name = self.random.choice(list(OWNERS))
@@ -99,8 +129,13 @@ class History:
 
     def restart(self):
         self.calls.append("restart")
-        self.random.choice([self.cluster.stop, self.cluster.crash])()
-        self.cluster.start()
+        if self.is_crowded and self.random.random() < 0.4:
+            with backup_path(self.cluster) as path:
+                self.cluster.client().backup(path, full=True)
+                recover(self.cluster, path)
+        else:
+            self.random.choice([self.cluster.stop, self.cluster.crash])()
+            self.cluster.start()
         self.client = self.cluster.client(tenant=self.tenant)
         self.wait(0)
 
@@ -130,7 +165,7 @@ class History:
             self.remove: 1,
             self.wait: 4,
             self.receive: 1,
-            self.restart: 0.2,
+            self.restart: 0.5 if self.is_crowded else 0.2,
         }
         for step in self.random.choices(list(steps), list(steps.values()), k=STEPS):
             step()
@@ -138,16 +173,18 @@ class History:
         self.receive()
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("site", SITES)
 def test_the_cluster_sends_the_messages_of_the_model(site, seed):
     with SimulatedCluster(seed=seed, has_tuner=False, injected_clock=True) as cluster:
-        if seed % 3 == 1:  # the shortcuts for many alerts
+        if is_crowded := seed % 5 > 2:
+            treat_keys_as_crowded(cluster.patch)
+        if seed % 5 in (1, 3):  # the shortcuts for many alerts
             cluster.patch.setattr(copying, "COPIED_MIN", 1)
             cluster.patch.setattr(newcomers, "NEWCOMERS_MIN", 2)
             cluster.patch.setattr(table, "CROWDED_SIZE_BYTES", 1)
-        elif seed % 3 == 2:  # large batches
+        elif seed % 5 in (2, 4):  # large batches
             cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0)
             cluster.patch.setattr(buckets, "STEP_MATCHES", 3)
-        (history := History(cluster, site, seed)).play()
+        (history := History(cluster, site, seed, is_crowded)).play()
         assert history.received

@@ -7,7 +7,7 @@ from functools import partial
 import numpy as np
 
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
-from pubsub_cluster.coordinator.queues.routing.endings import NEVER, Endings
+from pubsub_cluster.coordinator.queues.routing.endings import NEVER, Endings, RowEndings
 from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
 from tests.support.deduplication_model import message_of
 from tests.support.intake_catalogue import Catalogue
@@ -53,9 +53,10 @@ class Conditions:
         rows = handles.astype(np.int32) - 1
         return rows, [b"%d" % row if row >= 4 and self.exist else None for row in rows]
 
-    def most_common(self, handles, *_):
-        rows, conditions = yield from self.of(handles)
-        return conditions[0], np.where(rows == rows[0], rows, -1)
+    def endings(self, rows, _):
+        yield from ()
+        tests = [b"%d" % row for row in range(rows.max(initial=0) + 1)]
+        return RowEndings(rows * (rows >= 4) * self.exist, np.full(len(rows), np.nan), tests)
 
     def first_satisfying(self, conditions, events, start, stop):
         yield None
@@ -103,6 +104,9 @@ class Site(Catalogue):
         yield from ()
         return lambda handles: np.zeros(len(handles), bool)
 
+    def are_current(self, _):
+        return False
+
     def any_changed(self, *_):
         yield from ()
         return True
@@ -123,7 +127,8 @@ class Site(Catalogue):
             batch_id=batch_id or uuid.uuid4().hex,
             matched_at=self.now_s * 10**6,
             events_json=partial(events_as_json, header, buffers),
-            keys_of=BatchKeys(header, buffers, ()),
+            keys_of=(keys := BatchKeys(header, buffers, ())),
+            values_of=keys.values,
             endings=Endings(Conditions(events)),
         )
 

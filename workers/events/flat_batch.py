@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import itertools
-from typing import NamedTuple
+from collections.abc import Sequence
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -18,7 +19,13 @@ from pubsub_cluster.protocol.batch.raw_batch import (
     WideInteger,
 )
 from pubsub_cluster.workers.events.names import NameTable
-from pubsub_cluster.workers.kernels.parsing.entries import FURTHER_READING, KIND_BOOLEAN, KIND_NUMBER
+from pubsub_cluster.workers.kernels.inputs import kernel_input
+from pubsub_cluster.workers.kernels.parsing.entries import (
+    FURTHER_READING,
+    KIND_BOOLEAN,
+    KIND_NUMBER,
+    KIND_TEXT,
+)
 
 
 class FlatBatch(NamedTuple):
@@ -95,6 +102,38 @@ def _with_rows(found: AttributeEntries, kind: int, event: I4, flat: FlatBatch, r
     if kind == KIND_NUMBER:
         return found._replace(numbers=NumberEntries(event, flat.whole[row], flat.part[row]))
     return found._replace(texts=TextEntries(event, flat.whole[row], flat.stop[row], flat.data))
+
+
+def flat_of(raw: RawBatch, names: NameTable) -> FlatBatch | None:
+    """Undo `raw_of`; return None if there are integers beyond 64 bits."""
+    if raw.wide:
+        return None
+    parts: list[Sequence[Any]] = [[np.zeros(0, np.int64)] * 6]
+    texts, size_bytes, starts = [np.zeros(0, np.uint8)], 0, dict[int, int]()
+    for name, (numbers, strings, booleans) in zip(
+        names.numbers_of(list(raw.attributes)).tolist(), raw.attributes.values(), strict=True
+    ):
+        if numbers is not None:
+            parts.append(
+                np.broadcast_arrays(numbers.event, name, KIND_NUMBER, numbers.whole, numbers.part, 0)
+            )
+        if booleans is not None:
+            parts.append(np.broadcast_arrays(booleans.event, name, KIND_BOOLEAN, booleans.value, 0.0, 0))
+        if strings is not None:
+            if (first := starts.get(id(strings.data))) is None:
+                texts.append(strings.data)
+                first, size_bytes = (
+                    starts.setdefault(id(strings.data), size_bytes),
+                    size_bytes + len(strings.data),
+                )
+            start, stop = first + strings.start, first + strings.end
+            parts.append(np.broadcast_arrays(strings.event, name, KIND_TEXT, start, 0.0, stop))
+    event, *columns = map(np.concatenate, zip(*parts, strict=True))
+    order = event.argsort(kind="stable")
+    bounds = event[order].searchsorted(np.arange(raw.event_count + 1))
+    arrays = bounds[:-1], bounds[1:], *[one[order] for one in columns], np.concatenate(texts)
+    types = np.int64, np.int64, np.int32, np.int8, np.int64, np.float64, np.int64, np.uint8
+    return FlatBatch._make([raw.event_count, *map(kernel_input, arrays, types), raw.refused, None, 0])
 
 
 def rows_of_flat(flat: FlatBatch) -> tuple[I4, I8]:

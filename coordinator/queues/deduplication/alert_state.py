@@ -16,20 +16,22 @@ import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_ALERTS, Alerts, Mask, counts_by_queue, joined
 from pubsub_cluster.alerts.decision import Decision
+from pubsub_cluster.alerts.history import Matches
 from pubsub_cluster.alerts.packing import Packs, pack
 from pubsub_cluster.alerts.transitions import Now, seconds_of
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
-from pubsub_cluster.base.grouping import distinct
+from pubsub_cluster.base.grouping import distinct, sums_by
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.leases import Leases
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
+from pubsub_cluster.coordinator.queues.deduplication.bases import Bases
+from pubsub_cluster.coordinator.queues.deduplication.crowding import Crowding
 from pubsub_cluster.coordinator.queues.deduplication.digested import StaleAlerts, Successors, digest_changes
 from pubsub_cluster.coordinator.queues.deduplication.held_back import find_held_back
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
 from pubsub_cluster.coordinator.queues.deduplication.key_records import KeyRecords
-from pubsub_cluster.coordinator.queues.deduplication.known_rows import KnownRows
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness, find_lateness
 from pubsub_cluster.coordinator.queues.deduplication.newest import NewestRanks
 from pubsub_cluster.coordinator.queues.deduplication.notes import NoteSource
@@ -133,7 +135,7 @@ class AlertState:
         self._queues, self._leases_of, self.identities = queues, leases_of, identities
         self._size_max, self._clock, self.running = size_max, clock, running
         self.table, self.origins, self.newest = table, origins, newest
-        self.known_rows = KnownRows()
+        self.bases, self.crowding = Bases(), Crowding()
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.recent: defaultdict[int, Counter[str]] = defaultdict(Counter)
@@ -145,6 +147,8 @@ class AlertState:
         self._staged_pending_bytes = Counter[str]()  # by tenant
         self.on_heard: Callable[[int], None] = lambda _: None  # see `Silence.note_heard`
         self.on_unheard: Callable[[int, int], None] = lambda *_: None  # see `Silence.note_unheard`
+        # See `SubscriptionIdentities.learn`.
+        self.learn: Callable[[CatalogueReader, I4], Iterable[None]] = lambda *_: ()
         self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self._policies, self._revision = QueuePolicies((), table.totals()), -1
         self._watching, self._watching_of = self._policies, self._policies
@@ -267,14 +271,15 @@ class AlertState:
     def keys_with_alerts(self, matched: Matched, policies: QueuePolicies) -> Steps[U8]:
         """Return the events' keys for each of a tenant's sources in turn.
 
-        Reading one decodes the batch. So of several, those that have no alerts get `NO_KEY`.
+        Reading one decodes the batch. So of several, those that have no alerts get `NO_KEY`, unless the
+        matches are runs.
         """
         if len(sources := policies.sources[tenant_of(matched.publisher)]) == 1:
             return (yield from self.keys_by(sources[0], matched))
         used = self.table.counts.keys() | self._staged_counts.keys()
         keys = np.zeros((len(sources), len(matched.matches.offsets) - 1), np.uint64)
         for at, source in enumerate(sources):
-            if not used.isdisjoint(source.queues):
+            if matched.runs or not used.isdisjoint(source.queues):
                 keys[at] = yield from self.keys_by(source, matched)
         return keys.ravel()
 
@@ -551,3 +556,17 @@ def added_counts(decision: Decision, is_kept: Mask) -> list[tuple[int, int]]:
     """Return the number of new alerts by queue, given the result of `AlertState.within_limit`."""
     after = decision.after
     return counts_by_queue(after.queue[is_kept & decision.before.is_blank() & ~after.is_blank()])
+
+
+def suppressed_figures(queues: U4, counts: I8) -> list[tuple[str, int, int]]:
+    """Return the figures of so many matches in each of some queues, which no decision has seen."""
+    numbers = distinct(queues)
+    totals = zip(
+        numbers.tolist(), sums_by(numbers.searchsorted(queues), counts, len(numbers)).tolist(), strict=True
+    )
+    return [(name, *one) for one in totals if one[1] for name in ("offered", "suppressed")]
+
+
+def spanned_figures(matches: Matches) -> list[tuple[str, int, int]]:
+    """Return the figures of the further matches that some stand for."""
+    return [] if matches.span is None else suppressed_figures(matches.queue, matches.span - 1)

@@ -7,13 +7,14 @@ from collections.abc import Callable
 import numpy as np
 
 from pubsub_cluster.alerts.transitions import Alarm
-from pubsub_cluster.base.arrays import I4, I8, U8, expand_slices
-from pubsub_cluster.base.grouping import distinct, lengths_of, mixed
+from pubsub_cluster.base.arrays import I4, I8, U8
+from pubsub_cluster.base.grouping import distinct, mixed
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.queue_policies import QueuePolicies
 from pubsub_cluster.coordinator.queues.deduplication.table import AlertTable
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.shm.buffers.match_runs import MatchRuns
 
 EVENTS_MAX, MATCHES_MAX, ALERTS_MAX = 256, 1 << 13, 1 << 15  # of one publication; the next draws others
 
@@ -32,8 +33,8 @@ def find_held_back(
 
     `keys` has the hash of each event's key. If the alerts are too many to look at, all count as held back.
     """
-    offsets, rows = matched.matches
-    counts = lengths_of(offsets)
+    runs = matched.runs or MatchRuns.of_matches(*matched.matches)
+    counts = runs.counts()
     events = events[counts[events] > 0]
     events = events[mixed(keys[events] ^ np.uint64(abs(now_us))).argsort()[:EVENTS_MAX]]
     events = np.sort(events[counts[events].cumsum() - counts[events] < MATCHES_MAX])
@@ -49,5 +50,8 @@ def find_held_back(
         is_held |= alerts.told != 0
     if not (is_held := is_held & (alerts.queue == queue)).any():
         return events[:0]
-    pairs = mixed(keys).repeat(counts) + identities(rows[expand_slices(offsets[events], counts)])
+    _, rows = runs.of_events(np.isin(np.arange(len(runs.order)), events)).matches(
+        matched.catalogue.columns.handle
+    )
+    pairs = mixed(keys).repeat(counts) + identities(rows)
     return np.unique(events.repeat(counts)[np.isin(pairs, (mixed(alerts.key) + alerts.rule)[is_held])])

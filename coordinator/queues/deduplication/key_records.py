@@ -1,8 +1,8 @@
 """Knows when each key began and when its watched values changed, for `notify_new` and `watch`.
 
 A key's *record* is a further entry beside its newest rank (`newest`), and those of `watched`. The queues with
-the same `key` and `order_by` share it. A *stamp* is the catalogue's version and the time of an event, in one
-integer. Records do not expire, because a key without one would be new again.
+the same `key` and `order_by` share it. A *stamp* is the catalogue's version and the time of an event.
+Records do not expire, because a key without one would be new again.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ from pubsub_cluster.coordinator.queues.store.state.newest_rows import entries_of
 from pubsub_cluster.coordinator.queues.store.state.schema import stable_hash
 from pubsub_cluster.coordinator.steps import Steps
 
-_VERSIONS = 2**31  # a stamp's version wraps around, which takes far longer than a key is new
+LOW_BITS = 31
+"""Of a version; they share an entry with the time. After a recovery, the others need a second entry."""
 
 
 class News(NamedTuple):
@@ -53,7 +54,6 @@ class KeyRecords:
 
     def __init__(self, matched: Matched, newest: NewestRanks, lateness: Lateness, now_s: int) -> None:
         self._matched, self._newest, self._lateness, self._now_s = matched, newest, lateness, now_s
-        self._stamp = stamp_of(matched, now_s)
         self.entries: list[bytes] = []
 
     def news(self, policies: QueuePolicies) -> Steps[list[News]]:
@@ -69,20 +69,27 @@ class KeyRecords:
         distinct, key_idx = distinct_with_indices(keys[own])
         first = yield from self._newest.find(names := names_of(sharers, distinct), self._now_s)
         is_unknown = first == NO_RANK
-        first[is_unknown] = self._stamp
+        high, low = divmod(self._matched.version, 1 << LOW_BITS)
+        first[is_unknown] = low << 32 | self._now_s
         for order, had_rank in lateness.had_ranks:
             if number in order.queues:
                 first[key_idx[had_rank[own] & is_unknown[key_idx]]] = 0
         if is_unknown.any():
             self.entries.append(entries_of(names[is_unknown], first[is_unknown], SECONDS_MAX))
-        found = []
+        versions = first >> 32
+        if high:
+            highs = yield from self._newest.find(names := names_of(sharers, distinct, "", ""), self._now_s)
+            highs[is_new := is_unknown & (first != 0)] = high
+            self.entries.append(entries_of(names[is_new], highs[is_new], SECONDS_MAX))
+            versions |= np.maximum(highs, 0) << LOW_BITS
+        began, found = np.array([versions, first & SECONDS_MAX])[:, key_idx], []
         for watched, queues in sharers.queues.items():
             # A queue that is newer than the publication has none.
             changes = filter(
                 None, [self._matched.watched.changes.get((sharers.salt, one)) for one in watched]
             )
-            own_changes = [(stamps[own], is_change[own]) for stamps, is_change in changes]
-            found.append(self._combined(queues, len(keys), own, key_idx, first[key_idx], own_changes))
+            own_changes = [(stamps[:, own], is_change[own]) for stamps, is_change in changes]
+            found.append(self._combined(queues, len(keys), own, key_idx, began, own_changes))
         return found
 
     def _combined(
@@ -91,25 +98,19 @@ class KeyRecords:
         size: int,
         own: I8,
         key_idx: I8,
-        first: I8,
+        began: I8,
         changes: Sequence[tuple[I8, Mask]],
     ) -> News:
-        version, stamps = self._matched.version, np.array([first, *[one for one, _ in changes]])
-        versions = np.where(stamps, version - (version - (stamps >> 32)) % _VERSIONS, 0)
+        version, stamps = self._matched.version, np.array([began, *[one for one, _ in changes]])
         numbers = np.zeros((3, size), np.int64)
         news = News(queues, numbers[0], numbers[1], np.zeros(size, np.bool_), numbers[2])
-        news.version[own], news.at_s[own] = versions.max(0), (stamps & SECONDS_MAX).max(0)
+        news.version[own], news.at_s[own] = stamps.max(0)
         if changes and (is_change := np.any([one for _, one in changes], 0)).any():
             starts, counts = run_starts(key_idx), is_change.cumsum()
             earlier = (counts - is_change)[starts].repeat(lengths_of(with_end(starts, len(own))))
             news.is_change[own], news.change_count[own] = is_change, counts - earlier
             news.version[news.change_count > 0], news.at_s[news.change_count > 0] = version, self._now_s
         return news
-
-
-def stamp_of(matched: Matched, now_s: int) -> int:
-    """Return the stamp of a publication's events."""
-    return matched.version % _VERSIONS << 32 | now_s
 
 
 def counted_events(sharers: Sharers, keys: U8, lateness: Lateness) -> I8:

@@ -62,7 +62,7 @@ class Moves(NamedTuple):
 
 def find_moves(batch: Batch, rows: I4, takers: Takers, policies: QueuePolicies) -> Moves | None:
     """Return any moves, given each match's row. A busy alert's queue is written into `Matches.queue`."""
-    known, (event, rule, queue) = batch.known, batch.matches
+    known, (event, rule, queue, _) = batch.known, batch.matches
     if not (known.size and len(event)) or takers.common_count is not None:
         return None
     key = batch.keys[event]

@@ -27,7 +27,7 @@ def counting_matches(
 
     `events` is as in `Judge`, and `owners_of` returns the owners of handles.
     """
-    known, policies, (key_idx, rule, queue) = batch.known, batch.policies, batch.matches
+    known, policies, (key_idx, rule, queue, _) = batch.known, batch.policies, batch.matches
     slots, key, event = policies.slots(queue), batch.keys[key_idx], events[key_idx]
     is_exempt = ~policies.column("notifies_new")[slots] | (key == NO_KEY)
     earliest_s = np.maximum(seconds_of(batch.now.at_us) - policies.column("ttl_s")[slots], 0)

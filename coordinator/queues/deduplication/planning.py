@@ -22,10 +22,13 @@ from pubsub_cluster.alerts.transitions import Now, is_due
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct, is_among, lengths_of
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.listeners.notifications import Merged
-from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, DeduplicationPlan
-from pubsub_cluster.coordinator.queues.deduplication.difference import Difference, find_difference
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import (
+    AlertState,
+    DeduplicationPlan,
+    spanned_figures,
+)
 from pubsub_cluster.coordinator.queues.deduplication.judging import Judge
+from pubsub_cluster.coordinator.queues.deduplication.selection import Selection, select
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, Reports, is_large_batch
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
 from pubsub_cluster.coordinator.steps import Steps
@@ -61,20 +64,21 @@ class _Input(NamedTuple):
 
 
 class _Known(NamedTuple):
-    """The alerts of the keys that are not crowded, and what the others leave to decide."""
+    """The alerts that were not compared, and what the comparison of the others leaves to decide."""
 
     alerts: Alerts
-    difference: Difference
+    selection: Selection
+    selected: Alerts
 
     def joined(self) -> Alerts:
-        return joined([self.alerts, self.difference.alerts])
+        return joined([self.alerts, self.selected])
 
     def unchanged(self, keys: U8, replaced: I8) -> tuple[Alerts, Packs]:
-        """Do `Difference.unchanged` for all keys, given indices in `joined`."""
+        """Do `Selection.unchanged` for all keys, given indices in `joined`."""
         size = self.alerts.size
-        if self.difference.stored is None or not len(keys):
+        if self.selection.stored is None or not len(keys):
             return unchanged_of(self.alerts, keys, replaced), Packs()
-        loose, kept = self.difference.unchanged(keys, replaced[replaced >= size] - size)
+        loose, kept = self.selection.unchanged(keys, replaced[replaced >= size] - size)
         return joined([unchanged_of(self.alerts, keys, replaced[replaced < size]), loose]), kept
 
 
@@ -92,12 +96,13 @@ def plan_publication(
     """
     event_count = len(matched.matches.offsets) - 1
     if alert_state.is_empty:
-        if is_large_batch(takers, matched.matches.rows):
+        if is_large_batch(takers, rows := (matched.runs or matched.matches).rows):
             return Unfit.LARGE_BATCH
         policies, tenant = alert_state.policies, tenant_of(matched.publisher)
         has_order = tenant in policies.orders or tenant in policies.sharers
-        if not (has_order or takers.counts(matched.matches.rows).any()):  # so no key needs to be read
+        if not (has_order or takers.counts(rows).any()):  # so no key needs to be read
             none = NO_ALERTS.queue
+            alert_state.crowding.note(matched, NO_ALERTS.key, None)
             return DeduplicationPlan(None, NO_DECISION, NO_ALERTS, NO_ALERTS.key, [], origins, none, none)
     if event_count > AT_ONCE_ALERTS_MAX:
         return Unfit.LARGE_BATCH
@@ -124,14 +129,16 @@ def _gather(
 ) -> Steps[_Input | Unfit]:
     """Look up the keys, and route the matches that can change something."""
     keys = yield from alert_state.keys_with_alerts(matched, judge.policies)
-    known = yield from _look_up(alert_state, judge, matched.matches, keys)
+    known = yield from _look_up(alert_state, judge, matched, keys)
     if isinstance(known, _Known) and len(due := _due_keys(known.joined(), judge)):
         yield from report_due(due, judge.now)
-        known = yield from _look_up(alert_state, judge, matched.matches, keys)
-    if isinstance(known, Unfit) or is_large_batch(judge.takers, known.difference.matches.rows):
-        return Unfit.LARGE_BATCH
-    routed = _route(judge, known.difference.matches)
-    keys = yield from _with_matched_keys(alert_state, judge, matched, keys, routed.matches.queue)
+        known = yield from _look_up(alert_state, judge, matched, keys)
+    if isinstance(known, Unfit):
+        return known
+    routed = _route(judge, known.selection)
+    keys = yield from _with_matched_keys(
+        alert_state, judge, matched, known.selection.keys, routed.matches.queue
+    )
     if matched.members and alert_state.may_replace_each_other(judge.tenant, keys):
         return Unfit.GROUP
     without_key = routed.matches.take(keys[routed.matches.event] == NO_KEY)
@@ -173,7 +180,7 @@ def _build(judge: Judge, given: _Input, decision: Decision, cleared: Reports | N
         lateness=judge.lateness._replace(ranks=judge.lateness.final_ranks(judge.alarmed)),
         room=judge.room,
         kept=kept,
-        figures=given.known.difference.figures,
+        figures=[*given.known.selection.figures, *spanned_figures(given.routed.matches)],
     )
 
 
@@ -195,15 +202,17 @@ def unchanged_of(known: Alerts, changed_keys: U8, replaced: I8) -> Alerts:
     return known.take(is_unchanged)
 
 
-def _look_up(alert_state: AlertState, judge: Judge, matches: Merged, keys: U8) -> Steps[_Known | Unfit]:
+def _look_up(alert_state: AlertState, judge: Judge, matched: Matched, keys: U8) -> Steps[_Known | Unfit]:
     found = yield from alert_state.table.find(distinct(keys[keys != NO_KEY]), AT_ONCE_ALERTS_MAX)
-    if found is None:
+    alert_state.crowding.note(matched, keys, found)
+    if found is None or (judge.needs_all and found.packs.size_bytes > AT_ONCE_ALERTS_MAX * ALERT_SIZE_BYTES):
         return Unfit.LARGE_BATCH
-    if judge.needs_all:
-        is_large = found.crowded.size_bytes > AT_ONCE_ALERTS_MAX * ALERT_SIZE_BYTES
-        return Unfit.LARGE_BATCH if is_large else _Known(found.whole(), Difference(matches))
-    difference = yield from find_difference(judge, alert_state, matches, keys, found.crowded)
-    return _Known(found.alerts, difference)
+    selection = yield from select(
+        judge, alert_state, matched, keys, found.packs if found.is_crowded or matched.runs else None
+    )
+    if len(selection.places) > AT_ONCE_ALERTS_MAX or is_large_batch(judge.takers, selection.matches.rows):
+        return Unfit.LARGE_BATCH
+    return _Known(found.whole() if selection.stored is None else NO_ALERTS, selection, selection.alerts())
 
 
 def _due_keys(alerts: Alerts, judge: Judge) -> U8:
@@ -212,7 +221,8 @@ def _due_keys(alerts: Alerts, judge: Judge) -> U8:
     return distinct(alerts.key[judge.policies.select(is_due, alerts, judge.now)])
 
 
-def _route(judge: Judge, matches: Merged) -> _Routed:
+def _route(judge: Judge, selection: Selection) -> _Routed:
+    matches, spans = selection.matches, selection.spans
     policies, event_count = judge.policies, len(matches.offsets) - 1
     match, queue = judge.takers.of(matches.rows)
     slots, event = policies.slots(queue), np.arange(event_count).repeat(lengths_of(matches.offsets))[match]
@@ -226,7 +236,9 @@ def _route(judge: Judge, matches: Merged) -> _Routed:
         match, queue, slots, event = match[order], queue[order], slots[order], event[order]
     rows, has_one_key = matches.rows[match], len(policies.sources[judge.tenant]) == 1
     key_idx = event if has_one_key else event + policies.source[slots] * event_count
-    return _Routed(Matches(key_idx, judge.identities(rows), queue), event, rows)
+    return _Routed(
+        Matches(key_idx, judge.identities(rows), queue, None if spans is None else spans[match]), event, rows
+    )
 
 
 def _with_matched_keys(

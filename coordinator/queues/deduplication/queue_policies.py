@@ -64,7 +64,8 @@ class QueuePolicies(Policies):
     """`sources` lists the keys of each tenant, and `source` has each slot's index in its tenant's list.
 
     `orders` has those of each tenant by their salts, and `order` has each slot's salt, or 0. `sharers` is
-    by tenant and salt too.
+    by tenant and salt too. `views` groups each tenant's queues by the events that they count, and `view` has
+    each slot's index there, or -1; see `key_series`.
     """
 
     def __init__(self, queues: Iterable[Queue], totals: Totals) -> None:
@@ -81,6 +82,10 @@ class QueuePolicies(Policies):
         self.tenants_with_new = {one.tenant for one in ordered if one.defined.settings.notify_new}
         self.order = np.zeros(len(ordered) + 1, np.uint64)
         split = {(one.tenant, one.defined.settings.key) for one in ordered if one.defined.has_split_keys}
+        self.views: dict[str, list[list[int]]] = {}
+        self.view, views = np.full(len(ordered) + 1, -1), dict[object, int]()
+        keeping = (one for one in ordered if self.of(one.number).keeps_events)
+        self.tenants_keeping_events = {one.tenant for one in keeping}
         indexes: dict[tuple[str, Key | None, int], int] = {}
         for slot, queue in enumerate(ordered):
             own = self.sources.setdefault(queue.tenant, [])
@@ -114,3 +119,8 @@ class QueuePolicies(Policies):
                     Standstills(),
                 )
                 self.orders.setdefault(queue.tenant, {}).setdefault(salt, order).queues.append(queue.number)
+            listed = self.views.setdefault(queue.tenant, [])
+            kind = name, self.order.item(slot), self.of(queue.number).listens
+            self.view[slot] = at = views.setdefault(kind, len(listed))
+            listed += [[]] * (at == len(listed))
+            listed[at].append(queue.number)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.columns import NO_ALERTS, Alerts, Mask, joined
+from pubsub_cluster.alerts.columns import Alerts, Mask
 from pubsub_cluster.alerts.packing import ALERT_SIZE_BYTES, Packs, pack, unpack
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.errors import StoreError
@@ -37,7 +37,7 @@ from pubsub_cluster.coordinator.steps import Steps
 CACHE_SIZE_BYTES = 32 << 20
 ENTRY_SIZE_BYTES = 250  # of a cached key's Python objects
 CROWDED_SIZE_BYTES = 512  # of one key's packs, from which on comparing is cheaper than deciding
-COMPARED_PER_DECIDED = 32
+COMPARED_PER_DECIDED, KEY_SIZE_BYTES = 32, 64  # comparing a key is as much work as deciding so many bytes
 READ_KEYS, READ_SIZE_BYTES = 1_024, 256 << 10  # of one job, for which other tenants' reads wait
 STALE_BITS_MIN = 1 << 20  # of keys that are gone; the filter starts again once most bits are such
 
@@ -45,14 +45,14 @@ _Values = tuple[bytes, ...]
 
 
 class Found(NamedTuple):
-    """The alerts of most keys, and the packs of those that are crowded; see `difference`."""
+    """The packs of some keys, of which those of one key are adjacent, and whether `selection` would pay."""
 
-    alerts: Alerts = NO_ALERTS
-    crowded: Packs = Packs()
+    packs: Packs = Packs()
+    is_crowded: bool = False
 
     def whole(self) -> Alerts:
-        """Return the alerts of all keys."""
-        return joined([self.alerts, unpack(self.crowded)])
+        """Return the alerts."""
+        return unpack(self.packs)
 
 
 class AlertTable:
@@ -96,7 +96,7 @@ class AlertTable:
         if self._partly_staged and (awaited := self._partly_staged.intersection(wanted)):
             yield lambda: self._partly_staged.isdisjoint(awaited)
         found_keys, values, left_bytes = list[int](), list[bytes](), count_max * ALERT_SIZE_BYTES
-        crowded_keys, crowded = list[int](), list[bytes]()
+        total_bytes = largest_bytes = 0
         for first in range(0, len(wanted), READ_KEYS):
             if first:
                 yield None
@@ -111,17 +111,15 @@ class AlertTable:
                     self._keep(read.items())
                     self._note_rows(page, read, reset_count)
             for key, own in known.items():
-                if (size_bytes := len(own[0]) if len(own) == 1 else sum(map(len, own))) >= CROWDED_SIZE_BYTES:
-                    crowded_keys += [key] * len(own)
-                    crowded += own
-                    left_bytes -= CROWDED_SIZE_BYTES + size_bytes // COMPARED_PER_DECIDED
-                elif own:
-                    found_keys += [key] * len(own)
-                    values += own
-                    left_bytes -= size_bytes
+                size_bytes = len(own[0]) if len(own) == 1 else sum(map(len, own))
+                found_keys += [key] * len(own)
+                values += own
+                left_bytes -= min(size_bytes, KEY_SIZE_BYTES + size_bytes // COMPARED_PER_DECIDED)
+                total_bytes, largest_bytes = total_bytes + size_bytes, max(largest_bytes, size_bytes)
             if left_bytes < 0:
                 return None
-        return Found(unpack(Packs(found_keys, values)), Packs(crowded_keys, crowded))
+        is_crowded = largest_bytes >= CROWDED_SIZE_BYTES or total_bytes > count_max * ALERT_SIZE_BYTES
+        return Found(Packs(found_keys, values), is_crowded)
 
     def _note_rows(self, page: Page, read: dict[int, _Values], reset_count: int) -> None:
         """Spare the next update from reading the rows that it replaces once more."""

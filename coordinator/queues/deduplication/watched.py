@@ -19,7 +19,7 @@ from pubsub_cluster.alerts.transitions import seconds_of
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState
 from pubsub_cluster.coordinator.queues.deduplication.held_back import find_held_back
-from pubsub_cluster.coordinator.queues.deduplication.key_records import counted_events, names_of, stamp_of
+from pubsub_cluster.coordinator.queues.deduplication.key_records import counted_events, names_of
 from pubsub_cluster.coordinator.queues.deduplication.lateness import find_lateness
 from pubsub_cluster.coordinator.queues.routing.intake import Matched, Watched
 from pubsub_cluster.coordinator.steps import Steps
@@ -28,6 +28,7 @@ from pubsub_cluster.protocol.batch.payload import pack_event
 from pubsub_cluster.protocol.batch.previous import PREVIOUS
 
 STEP_EVENTS = 2_048
+_NO_STAMP = 0, 0
 
 type _Record = Sequence[Any]
 
@@ -45,13 +46,13 @@ def read_watched(alert_state: AlertState, matched: Matched, is_resent: bool = Fa
         matched, policies, alert_state.newest, now_us, held_back, alert_state.keys_by
     )
     previous: list[dict[str, Any]] = [{} for _ in range(len(matched.matches.offsets) - 1)]
-    changes, written, stamp = {}, dict[int, bytes](), stamp_of(matched, seconds_of(now_us))
+    changes, written, stamp = {}, dict[int, bytes](), (matched.version, seconds_of(now_us))
     for sharers in policies.sharers.get(tenant_of(matched.publisher), {}).values():
         keys = yield from matched.keys_of(sharers.key)
         own = counted_events(sharers, keys, lateness)
         for attribute, token in sharers.tokens.items():
             values = yield from matched.values_of(attribute)
-            stamps, is_change = [0] * len(keys), [False] * len(keys)
+            stamps, is_change = [_NO_STAMP] * len(keys), [False] * len(keys)
             may_fill = not matched.schema.closed or matched.schema.get(f"{PREVIOUS}.{attribute}")
             records: dict[int, _Record] = {}
             for first in range(0, len(own), STEP_EVENTS):
@@ -69,12 +70,15 @@ def read_watched(alert_state: AlertState, matched: Matched, is_resent: bool = Fa
                         if is_resent:
                             continue
                         is_change[event] = record is not None
-                        own_change = (record[1], stamp) if record else (None, 0)
+                        own_change = (record[1], stamp) if record else (None, _NO_STAMP)
                         record = records[name] = hashed, values[event], *own_change
                         written[name] = pack_event(record)
                     if record is not None and record[2] is not None:
                         stamps[event] = record[3]
                         if may_fill:
                             previous[event][attribute] = record[2]
-            changes[sharers.salt, attribute] = np.array(stamps, np.int64), np.array(is_change, np.bool_)
+            changes[sharers.salt, attribute] = (
+                np.array(stamps, np.int64).reshape(-1, 2).T,
+                np.array(is_change, np.bool_),
+            )
     return Watched(previous, changes, written, is_resent)

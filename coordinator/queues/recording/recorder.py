@@ -210,6 +210,8 @@ class Recorder:
     def _build_small(self, matched: Matched) -> Steps[tuple[Routed, DeduplicationPlan | None] | Unfit]:
         """Decide and build a publication as a whole, which changes nothing."""
         alert_state, intake = self.alert_state, self.intake
+        if self.outbox.queues.filtering_count(tenant_of(matched.publisher)):
+            yield from alert_state.learn(matched.catalogue, (matched.runs or matched.matches).rows)
         yield from self._join_split_keys(matched)
         if self.sweep is not None:
             yield from self.sweep.follow_injected(tenant_of(matched.publisher))

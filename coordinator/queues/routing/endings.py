@@ -7,16 +7,35 @@ only after matching: a decision that lacks a test waits for a worker.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.alerts.history import Question
-from pubsub_cluster.base.arrays import I4, I8, U4
+from pubsub_cluster.base.arrays import F8, I4, I8, U4
 from pubsub_cluster.coordinator.steps import Steps
 
 NO_ROW = NEVER = -1
+
+type EndingTest = bytes | tuple[str, int]
+
+
+class RowEndings(NamedTuple):
+    """For each of some rows, a test that holds at least at the events that end its alerts.
+
+    Attributes
+    ----------
+    test : int32[rows]
+        An index into `tests`; at most 0 if the row has none, or cannot match.
+    bound : float64[rows]
+        NaN if the test is a condition. A test that is an attribute and a sign may hold only for a value with
+        ``sign * value >= sign * bound``.
+    """
+
+    test: I4
+    bound: F8
+    tests: Sequence[EndingTest]
 
 
 class Conditions(Protocol):
@@ -35,11 +54,11 @@ class Conditions(Protocol):
         With `with_gaps`, a rule that has none gets the condition that `language.gaps` derives.
         """
 
-    def most_common(self, handles: U4, known_rows: I4, with_gaps: bool) -> Steps[tuple[bytes | None, I4]]:
-        """Return the `clear_when` that most of some handles share, and their rows; `NO_ROW` for the others.
+    def endings(self, rows: I4, with_gaps: Mask) -> Steps[RowEndings]:
+        """Return what ends the alerts of some rows. Those without a `clear_when` need `with_gaps`."""
 
-        `known_rows` saves a search. It has a row that each handle has had, or `NO_ROW`.
-        """
+    def have(self, attribute: str, events: I8) -> Steps[Mask]:
+        """Return which of some events have any value for an attribute."""
 
     def last_rows(self, handles: U4) -> I4:
         """Return the row of each handle, whether it can match or not; `NO_ROW` if it is long removed."""

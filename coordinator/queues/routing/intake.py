@@ -28,6 +28,8 @@ from pubsub_cluster.base.grouping import (
     run_starts,
     with_end,
 )
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
 from pubsub_cluster.coordinator.listeners.notifications import Merged
 from pubsub_cluster.coordinator.listeners.rows import build_rows
@@ -42,6 +44,8 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.protocol.batch.stored_events import SEPARATOR
 from pubsub_cluster.protocol.pushes import split_text
 from pubsub_cluster.registry.row_summaries import RowSummaries
+from pubsub_cluster.shm.buffers.match_runs import MatchRuns
+from pubsub_cluster.shm.buffers.results import check_match_count
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 RECORD_SIZE_BYTES_MAX = 256 << 20  # an event for a million owners with UUID names and ids takes a third
@@ -50,6 +54,7 @@ CHUNK_SIZE_BYTES = 8 << 10  # what reading one notification costs, and what a de
 MATCH_SIZE_BYTES = 32
 # An event with more owners than this is spread over chunks, if its rows in each are that many times its size.
 SPLIT_ROWS, SPLIT_SIZE_RATIO = 1_024, 16
+BASES_MAX, TAKEN_SIZE_BYTES = 1 << 15, 8 << 20  # of one tenant; see `MatchRuns`
 _INCLUDED = ("metadata", "expr")  # in the order of `RuleTexts`
 AT_ONCE_MATCHES_MAX = 1 << 15  # a publication that is more work than this is a large batch
 # These take about as long as one match: a row's places in so many queues, and so many bytes of events.
@@ -80,8 +85,8 @@ class Watched(NamedTuple):
     ----------
     previous : sequence of dict
         What each event gains.
-    changes : mapping of (int, str) to (int64[events], bool[events])
-        By `Sharers.salt` and attribute: the stamp of its last change in each event's key, or 0, and which
+    changes : mapping of (int, str) to (int64[2, events], bool[events])
+        By `Sharers.salt` and attribute: the stamp of its last change in each event's key, or zeros, and which
         events change it.
     records : mapping of int to bytes
         See `Update.values`.
@@ -118,6 +123,10 @@ class Matched(NamedTuple):
         Does `ordering.positions_of` for the values of an attribute.
     values_of : callable
         Returns each event's value of an attribute, or None.
+    runs : MatchRuns or None
+        All matches. If they are given, `matches` may have only those of queues that do not deduplicate.
+    match_count_max : int
+        Of a batch whose matches are listed one by one.
     """
 
     publisher: str
@@ -137,6 +146,20 @@ class Matched(NamedTuple):
     schema: Schema = EMPTY_SCHEMA
     values_of: Callable[[str], Steps[list[Any]]] | None = None
     watched: Watched = Watched()
+    runs: MatchRuns | None = None
+    match_count_max: int = DEFAULT_LIMITS.matches_per_batch_max
+
+    def every_match(self, chosen: I8 | None = None) -> Merged:
+        """Return all matches one by one, or those of some `runs`; raises `LimitError`."""
+        if self.runs is None:
+            return self.matches
+        runs = self.runs if chosen is None else self.runs.take(chosen)
+        self.check_count(int(runs.counts().sum()))
+        return Merged(*runs.matches(self.catalogue.columns.handle))
+
+    def check_count(self, count: int) -> None:
+        """Raise `LimitError` if so many matches are too many to list."""
+        check_match_count(count, self.match_count_max)
 
     def publications(self) -> Sequence[Member]:
         """Return the members, or the one publication as such."""
@@ -192,6 +215,7 @@ class QueueIntake:
     def __init__(self, queues: Queues, rule_texts: RuleTexts) -> None:
         self._queues, self._rule_texts = queues, rule_texts
         self.named: Callable[[str, CatalogueReader], RowSummaries | None] = lambda *_: None  # see `Takers`
+        self._taken = RecentCache[npt.NDArray[np.bool_]](BASES_MAX, TAKEN_SIZE_BYTES)  # the rows of bases
         self._routes = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if not q.filters))
         self._filtering = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if q.filters))
 
@@ -211,6 +235,7 @@ class QueueIntake:
             tenant=tenant,
             filters=filters,
             named=named,
+            state=(queues.revision, filters, named is None),
         )
 
     def _with_own_rows(self, matched: Matched, plain: I8, reports: Reports | None) -> Reports | None:
@@ -230,13 +255,33 @@ class QueueIntake:
 
     def unrouted_count(self, matched: Matched) -> int:
         """Return how many matches no queue or receiver takes, if the publisher's tenant has named queues."""
-        tenant, rows = tenant_of(matched.publisher), matched.matches.rows[:AT_ONCE_MATCHES_MAX]
+        tenant = tenant_of(matched.publisher)
         if self._queues.taking_all(tenant) or not self._queues.named_count_of(tenant):
             return 0
-        counts = self.takers(matched, filters=True).counts(rows) + self.takers(matched, filters=False).counts(
-            rows
+        both, rows = (
+            [self.takers(matched, filters) for filters in (True, False)],
+            matched.matches.rows[:AT_ONCE_MATCHES_MAX],
         )
-        return len(rows) - int(np.count_nonzero(counts))
+        if matched.runs is None:
+            return len(rows) - int(np.count_nonzero(both[0].counts(rows) + both[1].counts(rows)))
+        is_taken = np.logical_or.reduce([self._are_taken(one, matched.runs) for one in both if one.count])
+        return 0 if is_taken.all() else int(matched.runs.take((~is_taken).nonzero()[0]).counts().sum())
+
+    def with_plain_matches(self, matched: Matched) -> Matched:
+        """Give a publication that has only runs the `matches` of the queues that do not deduplicate."""
+        if matched.runs is None or not (takers := self.takers(matched, filters=False)).count:
+            return matched
+        return matched._replace(
+            matches=matched.every_match(self._are_taken(takers, matched.runs).nonzero()[0])
+        )
+
+    def _are_taken(self, takers: Takers, runs: MatchRuns) -> npt.NDArray[np.bool_]:
+        parts = []
+        for token, _, rows in runs.bases():
+            if (found := self._taken.get(name := (token, takers.state))) is None:
+                self._taken.add(takers.tenant, name, found := takers.counts(rows) > 0, len(rows))
+            parts.append(found)
+        return np.concatenate([*parts, takers.counts(runs.rows[runs.bounds[len(parts)] :]) > 0])
 
     def measure(self, matched: Matched, plain: I8, reports: Reports) -> tuple[int, dict[int, int]]:
         """Return a close lower bound of the bytes of some matches' rows, without building them.

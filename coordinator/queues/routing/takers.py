@@ -7,6 +7,8 @@ Queues that deduplicate are handled apart from the rest, because their matches m
 
 from __future__ import annotations
 
+from collections.abc import Hashable
+
 import numpy as np
 import numpy.typing as npt
 from msgspec import Struct
@@ -39,6 +41,7 @@ class Takers(Struct):
     filters: bool
     named: RowSummaries | None
     selects: bool  # any of them selects owners
+    state: Hashable  # while it stays the same, so do the queues of each row
 
     @property
     def common_count(self) -> int | None:

@@ -27,10 +27,14 @@ from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.grouping import lengths_of, with_end
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.queues.backlog.stored import StoredShare
-from pubsub_cluster.coordinator.queues.deduplication.alert_state import AlertState, added_counts
-from pubsub_cluster.coordinator.queues.deduplication.difference import difference_of_large_batch
+from pubsub_cluster.coordinator.queues.deduplication.alert_state import (
+    AlertState,
+    added_counts,
+    spanned_figures,
+)
 from pubsub_cluster.coordinator.queues.deduplication.digested import Departures, Digested, digest_changes
 from pubsub_cluster.coordinator.queues.deduplication.lateness import Lateness
+from pubsub_cluster.coordinator.queues.deduplication.selection import Selection, select_of_large_batch
 from pubsub_cluster.coordinator.queues.recording.large_batches.buckets import (
     Bucket,
     Buckets,
@@ -107,7 +111,8 @@ class LargeBatchDeduplication:
         # A clearing has no match, but the complement of its index among the cleared events and rows.
         self._match, self._queue = array("i"), array("I")
         self._cleared_event, self._cleared_row = array("i"), array("i")
-        self._left_out = NO_ALERTS.key  # see `Difference.left_out`
+        self._selection = Selection(matched.matches, None, NO_ALERTS.key)  # without its alerts
+        self._left_out = NO_ALERTS.key  # see `Selection.resting`
         self._lateness = Lateness()
         self._parts: deque[_Part] = deque()
         self._figures: Counter[tuple[str, int]] = Counter()
@@ -147,21 +152,25 @@ class LargeBatchDeduplication:
         self._budget.check(INDEX_SIZE_BYTES * int(routed_counts.sum()))
         for source_idx, source in enumerate(judge.policies.sources[tenant_of(self._matched.publisher)]):
             keys = yield from self._alert_state.keys_by(source, self._matched)
+            if (selected := self._selection.keys[source_idx * len(keys) :][: len(keys)]).any():
+                keys = selected
             yield None
             yield from self._decide_by(source_idx, keys, routed_counts)
         self._figures.update({one[:2]: one[2] for one in judge.room.figures})
         self.ranks = judge.lateness.final_ranks(judge.alarmed)
 
     def _leave_out_unchanged(self) -> Steps[None]:
-        difference = yield from difference_of_large_batch(self._judge, self._alert_state, self._matched)
-        self._figures.update({one[:2]: one[2] for one in difference.figures})
-        if difference.stored is not None:
+        selection = yield from select_of_large_batch(self._judge, self._alert_state, self._matched)
+        self._figures.update({one[:2]: one[2] for one in selection.figures})
+        self._selection = Selection(*selection[:3])
+        if selection.matches is not self._matched.matches:
             yield None
             self._matched, self._left_out = (
-                self._matched._replace(matches=difference.matches),
-                difference.left_out(),
+                self._matched._replace(matches=selection.matches),
+                selection.resting(),
             )
-            self._budget.take(self._left_out.nbytes + difference.matches.rows.nbytes)
+            span_bytes = 0 if selection.spans is None else selection.spans.nbytes
+            self._budget.take(self._left_out.nbytes + selection.matches.rows.nbytes + span_bytes)
             yield None
 
     def _decide_by(self, source_idx: int, keys: U8, routed_counts: I8) -> Steps[None]:
@@ -221,14 +230,17 @@ class LargeBatchDeduplication:
             )
             at, queue = at[order], queue[order]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
-        matches = Matches(event, alert_state.identities(matched.catalogue, rows[at]), queue)
+        spans = None if self._selection.spans is None else self._selection.spans[chosen[at]]
+        matches = Matches(event, alert_state.identities(matched.catalogue, rows[at]), queue, spans)
         alerts = yield from known.of(bucket.part, keys, matches)
         screened = self._judge.prepare(alerts, keys, events, matches, rows[at])
         decision, cleared = yield from self._judge.decide(screened, Copies(screened.batch), events)
         known.take(decision)
         is_kept = alert_state.within_limit(decision, self._added)
         without_key = queue[keys[event] == NO_KEY]
-        for name, number, count in alert_state.figures_of(decision, queue, without_key, is_kept):
+        for name, number, count in alert_state.figures_of(
+            decision, queue, without_key, is_kept
+        ) + spanned_figures(matches):
             self._figures[name, number] += count
         if decision.after.size:
             self._add_part(bucket, decision, is_kept)

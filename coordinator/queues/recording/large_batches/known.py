@@ -22,7 +22,7 @@ ALERT_SIZE_BYTES = sum(np.dtype(one).itemsize for one in DTYPES)
 
 
 class KnownAlerts:
-    """Call `read`, then `of` and `take` for each part, then `rewritten`; see `Difference.left_out`."""
+    """Call `read`, then `of` and `take` for each part, then `rewritten`; see `Selection.resting`."""
 
     def __init__(self, table: AlertTable, budget: Budget, left_out: U8) -> None:
         self._table, self._budget, self._left_out = table, budget, left_out

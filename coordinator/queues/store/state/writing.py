@@ -24,7 +24,6 @@ from pubsub_cluster.coordinator.queues.store.state.jobs import (
     Update,
 )
 from pubsub_cluster.coordinator.queues.store.state.schema import (
-    CRC_SIZE_BYTES,
     IS_VISIBLE,
     LISTED,
     MARK_CHECKSUM,
@@ -44,8 +43,8 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 
 # Of one `EndLargeBatch`. The pages that it writes must fit the reserve.
 DELETED_ROWS, DELETED_SIZE_BYTES, DELETED_MARKS = 1_024, 1 << 20, 16_384
-KEPT_SIZE_BYTES = 1_024  # a smaller pack is written again without looking whether it has changed
-COMPARED_ROWS = 500  # in one statement; SQLite before 3.32 allows 999 variables
+KEPT_SIZE_BYTES = 1_024  # a key whose packs are all smaller is written again without looking what has changed
+REMEMBERED_SIZE_BYTES = 32 << 20  # of `PackRows`, most of which the table's cache has anyway
 
 _MARK = (
     f"INSERT OR REPLACE INTO alert_marks SELECT *, {MARK_CHECKSUM} "
@@ -54,24 +53,40 @@ _MARK = (
 _ADD_COUNT = "(queue) DO UPDATE SET count = count + excluded.count"
 _REPLACE_VALUE = "(number) DO UPDATE SET value = excluded.value"
 _REPLACE_ORIGIN = "(slot) DO UPDATE SET origin = excluded.origin"
-# A row that a large batch has marked may be about to go.
-_PRESENT = (
-    f"SELECT json_group_array(json_array(number, key, hex(substr(value, 1, {CRC_SIZE_BYTES})))) FROM alerts "
-    f"WHERE key IN {LISTED} AND value IN ({{}}) "
-    "AND NOT EXISTS (SELECT 1 FROM alert_marks AS marks WHERE marks.number = alerts.number)"
-)
-_decode_present = msgspec.json.Decoder(list[tuple[int, int, str]]).decode
 
 
 class MalformedError(DamagedError):
     """The tables of the alert state cannot be written. The transaction can be repeated after a `Reset`."""
 
 
+class PackRows(dict[int, dict[bytes, int]]):
+    """By crowded key, the row of each of its packs, so that an update writes only those that it changes.
+
+    It is valid from one successful transaction to the next.
+    """
+
+    size_bytes = 0
+
+    def forget(self) -> None:
+        """Empty it."""
+        self.clear()
+        self.size_bytes = 0
+
+
 @contextlib.contextmanager
-def writing(connection: sqlite3.Connection, totals: Totals, tally: Tally) -> Iterator[Writer]:
+def writing(
+    connection: sqlite3.Connection, totals: Totals, tally: Tally, pack_rows: PackRows | None = None
+) -> Iterator[Writer]:
     """Yield a writer, whose `totals` the caller must store afterwards; raises `MalformedError`."""
     try:
-        yield (writer := Writer(connection, msgspec.structs.replace(totals), tally))
+        yield (
+            writer := Writer(
+                connection,
+                msgspec.structs.replace(totals),
+                tally,
+                PackRows() if pack_rows is None else pack_rows,
+            )
+        )
         writer.store_counts()
     except SQLITE_ERRORS as error:
         if is_damage(error) or isinstance(error, sqlite3.IntegrityError):  # a row has a number of the future
@@ -82,8 +97,10 @@ def writing(connection: sqlite3.Connection, totals: Totals, tally: Tally) -> Ite
 class Writer:
     """The changes of one transaction. Counts follow the rows that are really added and deleted."""
 
-    def __init__(self, connection: sqlite3.Connection, totals: Totals, tally: Tally) -> None:
-        self._connection, self.totals, self._tally = connection, totals, tally
+    def __init__(
+        self, connection: sqlite3.Connection, totals: Totals, tally: Tally, pack_rows: PackRows
+    ) -> None:
+        self._connection, self.totals, self._tally, self._pack_rows = connection, totals, tally, pack_rows
         self._has_removed = False
 
     def update(self, updates: Sequence[Update]) -> None:
@@ -99,12 +116,11 @@ class Writer:
                 self._delete(f"number IN {LISTED}", as_json(update.rows))
             else:
                 replaced.update(update.keys)
-        if present := self._find_present(keys, values, replaced):
-            condition = f"key IN {LISTED} AND number NOT IN {LISTED}"
-            self._delete(condition, as_json(signed(replaced)), as_json(list(present.values())))
-            for at in sorted(present, reverse=True):
-                del keys[at], values[at]
-        elif len(replaced) == 1:  # for a list, SQLite makes a temporary table
+        if any([update.rows for update in updates]):
+            self._pack_rows.forget()
+        else:
+            keys, values = self._replace_crowded(keys, values, replaced)
+        if len(replaced) == 1:  # for a list, SQLite makes a temporary table
             self._delete("key = ?", *signed(replaced))
         elif replaced:
             keys, values = self._overwrite(self._rows_of(replaced, updates), keys, values)
@@ -128,6 +144,7 @@ class Writer:
     def write_ahead(self, update: Update) -> None:
         """Store a large batch's update, which does not count yet."""
         totals, nonce, last = self.totals, update.nonce, self.totals.last_number
+        self._pack_rows.forget()
         if nonce not in totals.open_storms:
             totals.open_storms += (nonce,)
         parameters = nonce, False, as_json(signed(update.keys)), as_json(totals.open_storms)
@@ -139,6 +156,8 @@ class Writer:
     def remove(self, job: Removal) -> None:
         """Carry out a job that adds no data. The store does a `Reset` itself, outside the transaction."""
         self._has_removed = True
+        if not isinstance(job, DropNewest | DropWithdrawals):
+            self._pack_rows.forget()
         match job:
             case Trim():
                 self._trim(job)
@@ -175,29 +194,53 @@ class Writer:
             statement = f"DELETE FROM alert_counts WHERE queue IN {LISTED} AND count = 0"
             self._connection.execute(statement, [as_json(fewer)])
 
-    def _find_present(self, keys: list[int], values: list[bytes], replaced: set[int]) -> dict[int, int]:
-        """Return the rows that already have some large packs, by the index of the pack."""
-        large = [
-            at for at, value in enumerate(values) if len(value) >= KEPT_SIZE_BYTES and keys[at] in replaced
-        ]
-        present = {}
-        for first in range(0, len(large), COMPARED_ROWS):
-            some = {sealed(keys[at], values[at]): at for at in large[first : first + COMPARED_ROWS]}
-            # Of two with one checksum, only one is looked for, so that the checksum names what was found.
-            by_checksum = {value[:CRC_SIZE_BYTES].hex().upper(): value for value in some}
-            own = as_json(signed({keys[at] for at in some.values()}))
-            query = _PRESENT.format(", ".join("?" * len(by_checksum)))
-            (found,) = self._connection.execute(query, (own, *by_checksum.values())).fetchone()
-            for number, key, checksum in _decode_present(found):
-                if signed([keys[at := some[by_checksum[checksum]]]]) == [key]:
-                    present[at] = number
-        return present
+    def _replace_crowded(
+        self, keys: list[int], values: list[bytes], replaced: set[int]
+    ) -> tuple[list[int], list[bytes]]:
+        """Write the changed packs of crowded keys, and take these out of `replaced`; return the others."""
+        known = self._pack_rows
+        if known.size_bytes > REMEMBERED_SIZE_BYTES:
+            known.forget()
+        if (
+            new := {key for key, value in zip(keys, values, strict=True) if len(value) >= KEPT_SIZE_BYTES}
+            - known.keys()
+        ):
+            self._learn_rows(new)
+        if not (after := {key: dict[bytes, int]() for key in replaced if key in known}):
+            return keys, values
+        added_keys, added, number = [], [], self.totals.last_number
+        for key, value in zip(keys, values, strict=True):
+            if key in after:
+                if (row := known[key].pop(value, None)) is None:
+                    added_keys.append(key)
+                    added.append(value)
+                    row = number = number + 1
+                after[key][value] = row
+        gone = Packs([key for key in after for _ in known[key]], [one for key in after for one in known[key]])
+        self._remove(Page([row for key in after for row in known[key].values()], gone))
+        self._append(Packs(added_keys, added))
+        known.update(after)
+        known.size_bytes += sum(map(len, added)) - gone.size_bytes
+        replaced.difference_update(after)
+        is_left = [key not in after for key in keys]
+        return list(compress(keys, is_left)), list(compress(values, is_left))
+
+    def _learn_rows(self, keys: set[int]) -> None:
+        if self._connection.execute("SELECT 1 FROM alert_marks LIMIT 1").fetchone():
+            return  # a row that a large batch has marked may be about to go
+        page = read_rows(self._connection, f"key IN {LISTED}", [as_json(signed(keys))])
+        rows = {key: dict[bytes, int]() for key in keys}
+        for number, key, value in zip(page.numbers, *page.packs, strict=True):
+            rows[key][value] = number
+        if not page.damaged and sum(map(len, rows.values())) == len(page.numbers):
+            self._pack_rows.update(rows)
+            self._pack_rows.size_bytes += page.packs.size_bytes
 
     def _rows_of(self, keys: set[int], updates: Sequence[Update]) -> Page:
         known: dict[int, tuple[int, bytes]] = {}
         for update in () if self._has_removed else updates:
             if update.reset_count == self.totals.reset_count:
-                known |= update.known
+                known |= {key: row for key, row in update.known.items() if key in keys}
         page = read_rows(self._connection, f"key IN {LISTED}", [as_json(signed(keys - known.keys()))])
         page.numbers += [number for number, _ in known.values()]
         page.packs = Packs(
