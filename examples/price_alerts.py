@@ -53,9 +53,9 @@ def main() -> None:
         create_queue(client, webhook={"url": f"http://127.0.0.1:{server.server_port}/"})
         save_alert(client, "ann", "ACME", "above", 100)
         save_alert(client, "bob", "ACME", "above", 105)
-        client.publish(ticks()[:600])
+        client.publish(ticks()[:600], answer="none")
         save_alert(client, "bob", "ACME", "above", 100.5)
-        client.publish(ticks())
+        client.publish(ticks(), answer="none")
         while client.queue_get("prices")["backlog"]:
             time.sleep(0.05)
         server.shutdown()

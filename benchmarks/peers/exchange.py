@@ -18,7 +18,7 @@ POPULARITY = list(itertools.accumulate(1 / (rank + 1) for rank in range(len(SYMB
 PASSED_SHARE = 0.1
 """Of the alerts, these are matched by the opening price."""
 DISTANCE_MAX, STEP, CLEARING_MARGIN = 0.3, 0.0001, 0.01
-KEY, COOLDOWN, CLEAR_WHEN = "key", "cooldown_s", "clear_when"
+KEY, COOLDOWN, CLEAR_WHEN, GUIDE = "key", "cooldown_s", "clear_when", "event_time"
 
 Tick = dict[str, Any]
 Told = tuple[int, float]

@@ -146,10 +146,10 @@ BLOCKS: dict[str, Callable[[], str]] = {
     "ticks": _peers_part(
         ticks.NAME,
         {
-            ticks.CLUSTER: "cluster, µs per tick",
-            ticks.PLAIN: "sorted lists, µs per tick",
-            ticks.RATE: "cluster, ticks a second",
-            ticks.MATCHES: "matches per tick",
+            ticks.USUAL.cost: "CPU µs per tick",
+            **{way.ratio: f"relative to the lists, {way.name}" for way in ticks.WAYS},
+            ticks.RATE: "ticks a second reached",
+            ticks.SLOW_DELAY: "p99 delay, ms",
         },
     ),
     "spark-orders": Table(

@@ -58,7 +58,7 @@ def test_servers_are_recorded_and_shown_one_at_a_time(tmp_path, monkeypatch):
 def test_the_readme_gives_wins_and_losses_as_ratios(tmp_path, monkeypatch):
     monkeypatch.setattr(record, "RESULTS", tmp_path)
     prices = Results(f"{ticks.NAME} with {KEY}", 1_000_000)
-    prices.add_ratio(ticks.RATIO, [70], [7])
+    prices.add_ratio(ticks.USUAL.ratio, [70], [7])
     postgres = Results(f"{alternatives.NAME} in PostgreSQL", 1_000_000)
     for kind, ratio in ("tell once in batches", 0.8), ("tell once singly", 0.64), (alternatives.LOADING, 3):
         postgres.add(alternatives.ratio_of(kind), "", ratio)
@@ -68,6 +68,6 @@ def test_the_readme_gives_wins_and_losses_as_ratios(tmp_path, monkeypatch):
         "in batches | 80 % of PostgreSQL's |",
         "at a time | 64 % of PostgreSQL's |",
         "the rules | 3.0 times PostgreSQL's |",
-        "thresholds | 10 times that of sorted lists |",
+        "ticks at a time | 10 times that of sorted lists |",
     ):
         assert row in text
