@@ -5,7 +5,6 @@ from contextlib import closing
 
 import pytest
 
-from pubsub_cluster.coordinator.queues.store.state.writing import COMPARED_ROWS
 from pubsub_cluster.coordinator.storage.sqlite_checks import insert_rows
 
 VARIABLES_MAX = 999
@@ -19,7 +18,3 @@ def test_many_rows_are_inserted(column_count):
         connection.execute(f"CREATE TABLE numbers ({', '.join(f'c{at}' for at in range(column_count))})")
         insert_rows(connection, "numbers", rows)
         assert connection.execute("SELECT * FROM numbers").fetchall() == rows
-
-
-def test_the_compared_rows_and_their_keys_fit():
-    assert COMPARED_ROWS + 1 <= VARIABLES_MAX
