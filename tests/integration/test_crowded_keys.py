@@ -257,11 +257,10 @@ def test_runs_by_another_key_than_the_queue_has_now_give_its_notifications():
         treat_keys_as_crowded(cluster.patch)
         cluster.patch.setattr(BatchService, "chaining_of", lambda *_: Chaining(["venue"], is_brief=True))
         client.queue_put("q", key="k")
-        client.subscribe("v > 0")
-        for keys in "aa", "ab", "ba", "ca":
-            client.publish([{"venue": 1, "k": key, "v": 1} for key in keys], answer="none")
-        assert [one.event["k"] for one in drain(client, "q")] == ["a", "b", "c"]
-        assert client.queue_get("q")["suppressed"] == 5
+        client.subscribe_many({"owner": n, "expr": f"v > {n}"} for n in range(50))
+        for ticks in [("a", 99)] * 2, [("a", 99), ("b", 99), ("a", 0)], [("a", 99)] * 2:
+            client.publish([{"venue": 1, "k": key, "v": v} for key, v in ticks], answer="none")
+        assert [one.event["k"] for one in drain(client, "q")] == [key for key in "aba" for _ in range(50)]
 
 
 def test_the_ticks_of_tenants_that_share_a_batch_have_runs_of_their_own():
