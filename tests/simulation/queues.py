@@ -92,7 +92,7 @@ class QueueLedger:
 
     def _may_be_reset(self, key):
         """Outside a digest, any notification that a receive leaves out resets its key's alert."""
-        return self._is_retested and any(self._is_stale(one, key[1]) for one in self._of_key[key])
+        return any(self._is_left_out(one, key[1]) for one in self._of_key[key])
 
     def _may_wait(self, notification, attempt):
         """No lease begins between a decision and its commit, so one that runs now is older than both."""
