@@ -114,4 +114,6 @@ def erase(
 def _await_arrivals(durable: DurableService, tenant: str) -> Steps[None]:
     """Wait for what is about to enter a tenant's queues, which would otherwise refill them."""
     yield durable.accepted_are_answered(tenant)
+    if durable.sweep is not None:
+        yield from durable.sweep.catch_up(tenant)
     yield durable.timers.have_reported(tenant)  # second, because a timer also waits for those batches

@@ -218,6 +218,34 @@ def test_an_erasure_sends_nothing(site, client):
     assert (site.states("q"), client.queue_get("q")["remembered"]) == ([], 0)
 
 
+def test_a_removal_clears_the_first_alarm_of_a_batch_that_it_has_overtaken():
+    with SimulatedCluster(has_tuner=False, workers=1) as cluster:
+        client, other = cluster.client(), cluster.client(tenant="other")
+        for one in client, other:
+            one.queue_put("q", key="id", notify_cleared=True)
+            one.subscribe("open = true", id="s")
+        other.publish({"id": 1, "open": True})
+        cluster.workers.is_paused = True
+        pending = client.publish_soon({"id": 1, "open": True})
+        client.unsubscribe("s")
+        cluster.advance(1)
+        cluster.workers.is_paused = False
+        cluster.children[0].wake()
+        pending.result()
+        cluster.advance(1)
+        assert [one.state for one in client.queue_waiting("q")] == ["matched", "cleared"]
+
+
+def test_no_clearing_reaches_an_owner_after_their_notifications_were_discarded():
+    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
+        client.queue_put("q", key="id", notify_cleared=True)
+        client.subscribe("open = true", owner="ann")
+        client.publish({"id": 1, "open": True})
+        client.unsubscribe_owner("ann", discard=True)
+        cluster.advance(1)
+        assert client.queue_waiting("q") == []
+
+
 def test_what_a_pause_leaves_out_counts_as_not_told(site, client):
     client.queue_put("q", key="id", notify_once=True)
     client.subscribe("n > 0", id="s")

@@ -44,6 +44,13 @@ PARKED_S = 60.0  # between sweeps while timers are parked, since a validity begi
 TASK_QUEUE = TaskQueue("sweep", name="alarms")
 
 
+def _alarms_of(queue: Queue) -> list[Alarm]:
+    if not queue.filters:
+        return []
+    settings = queue.defined.settings
+    return [Alarm.OPEN] * settings.notify_cleared + [Alarm.PARKED] * settings.holds
+
+
 @dataclass(eq=False, repr=False)
 class Sweep:
     """The sweeps of all queues.
@@ -58,7 +65,7 @@ class Sweep:
     rules: Rules
     erased: set[str] = field(default_factory=set)
     _swept_count: int = -1  # `Rules.replaced_count` when the last whole sweep began
-    _followed_counts: dict[str, int] = field(default_factory=dict)  # the same for `follow_injected`
+    _followed_counts: dict[str, int] = field(default_factory=dict)  # the same for each tenant's own sweeps
     _due_s: float = math.inf
     _row_count: int = 0
     _has_parked: bool = False
@@ -72,7 +79,8 @@ class Sweep:
     def _sweep_all(self, now_s: float) -> Steps[None]:
         count, self._row_count, self._has_parked = self.rules.replaced_count, 0, False
         is_whole = True
-        for tenant in {one.tenant for one in self.timers.queues.filtering() if self._alarms_of(one)}:
+        # Also a tenant without alerts, since its accepted publications may open some.
+        for tenant in {one.tenant for one in self.timers.queues.filtering() if _alarms_of(one)}:
             try:
                 yield from self.sweep(tenant)
             except PubSubError:  # a full queue or the store has reported it, and the alarms stay
@@ -95,8 +103,16 @@ class Sweep:
             yield from awaited(lambda done: self.timers.runner.start(task_queue, turn(done), 0, done))
             return found[0]
 
+        count = self.rules.replaced_count
         yield self.timers.accepted_are_answered(tenant)  # these may still match a removed subscription
         yield from self._sweep(tenant, in_turn)
+        self._followed_counts[tenant] = count
+
+    def catch_up(self, tenant: str) -> Steps[None]:
+        """Queue the clearings that a tenant is owed, as far as there is room for them."""
+        if self._followed_counts.get(tenant) != self.rules.replaced_count:
+            with contextlib.suppress(PubSubError):
+                yield from self.sweep(tenant)
 
     def follow_injected(self, tenant: str) -> Steps[None]:
         """Sweep in a tenant's delivery task queue, so that a test need not wait for it."""
@@ -107,16 +123,10 @@ class Sweep:
                 yield from self._sweep(tenant, lambda steps: steps)
                 self._followed_counts[tenant] = count
 
-    def _alarms_of(self, queue: Queue) -> list[Alarm]:
-        if not queue.filters or queue.number not in self.timers.alert_state.table.counts:
-            return []
-        settings = queue.defined.settings
-        return [Alarm.OPEN] * settings.notify_cleared + [Alarm.PARKED] * settings.holds
-
     def _sweep(self, tenant: str, in_turn: Callable[[Steps[int | None]], Steps[int | None]]) -> Steps[None]:
         removed = Removed()
         for queue in list(self.timers.queues.of_tenant(tenant)):
-            for alarm in self._alarms_of(queue):
+            for alarm in _alarms_of(queue) if queue.number in self.timers.alert_state.table.counts else ():
                 first: int | None = INT64_MIN
                 while first is not None and queue in self.timers.queues:
                     first = yield from in_turn(self._step(queue, alarm, first, removed))
