@@ -98,7 +98,9 @@ class Deliveries:
         sequences, last = {item.sequence for item in items}, {item.owner: item.sequence for item in items}
         for one in self.unsettled():
             if one.owner in last and one.sequence not in sequences and not (one.received or one.is_disturbed):
-                require(not one.is_held(now, now), "an owner has one lease at a time", queue, one)
+                # A resent receive settles what it must leave out by then.
+                is_held = one.is_held(now, now) and queue.is_owed(one)
+                require(not is_held, "an owner has one lease at a time", queue, one)
                 is_back = len(one.absences) == 1 and one.absences[0].until_s < math.inf
                 if is_back and queue.is_owed(one) and not (one.may_be_dropped or queue.is_digest):
                     require(one.sequence > last[one.owner], "a retry keeps its owner's order", queue, one)
