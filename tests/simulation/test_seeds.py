@@ -27,24 +27,24 @@ SITUATIONS = (
 )  # fmt: skip
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
-    "hold-in-milliseconds": 0,
-    "delay-ignored": 9,
+    "hold-in-milliseconds": 7,
+    "delay-ignored": 29,
     "expired-keys-kept": 0,
     "no-final-checkpoint": 36,
     "failed-checkpoint-forgotten": 5,
-    "newest-kept-after-failure": 114,
-    "kept-event-deleted": 10,
+    "newest-kept-after-failure": 159,
+    "kept-event-deleted": 3,
     "once-ended-by-edit": 20,
     "digest-not-updated": 0,
     "illegal-state": 0,
-    "no-renumbering": 6,
-    "receiver-backlog-not-moved": 6,
+    "no-renumbering": 7,
+    "receiver-backlog-not-moved": 7,
     "old-connection-served": 2,
-    "lease-out-of-turn": 11,
+    "lease-out-of-turn": 3,
     "unchanged-alert-overlooked": 19,
-    "withdrawn-by-one-bucket": 41,
-    "cooldown-lets-go": 11,
-    "leased-not-withdrawn": 25,
+    "withdrawn-by-one-bucket": 11,
+    "cooldown-lets-go": 27,
+    "leased-not-withdrawn": 3,
 }
 
 
