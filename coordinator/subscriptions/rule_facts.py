@@ -107,10 +107,16 @@ class RuleFacts:
         index = self._workers.indexes.setdefault(catalogue, HandleRows())
         return index.last_rows(catalogue.columns.handle[: self._registry.catalogue.counts().rows], handles)
 
-    def are_removed(self, handles: U4) -> Mask:
+    @property
+    def version(self) -> int:
+        """See `Rules`."""
+        return self._registry.version
+
+    def are_removed(self, handles: U4, version: int | None = None) -> Mask:
         """See `Rules`."""
         rows, columns = self._rows_of(handles), self._resources.catalogue_reader.columns
-        found: Mask = (rows < 0) | (columns.removed_version.take(rows, mode="clip") != 0)
+        removed = columns.removed_version.take(rows, mode="clip")
+        found: Mask = (rows < 0) | (removed != 0) & (version is None or removed <= version)
         return found
 
     def names(self, tenant: str, handles: U4) -> list[tuple[str, str] | None]:

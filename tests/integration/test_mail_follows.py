@@ -236,6 +236,29 @@ def test_a_removal_clears_the_first_alarm_of_a_batch_that_it_has_overtaken():
         assert [one.state for one in client.queue_waiting("q")] == ["matched", "cleared"]
 
 
+def test_a_sweep_leaves_a_later_removal_until_its_batches_are_decided():
+    with SimulatedCluster(has_tuner=False, workers=1) as cluster, cluster.client() as client:
+        client.queue_put("q", key="id", notify_cleared=True)
+        client.subscribe("open = true", id="s")
+        client.publish({"id": 1, "open": True})
+        cluster.advance(1)
+        durable, may_go_on = cluster.parts.durable, []
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(durable, "accepted_are_answered", lambda _: lambda: bool(may_go_on))
+            client.unsubscribe(client.subscribe("n > 0").id)
+            cluster.advance(1)
+        cluster.workers.is_paused = True
+        pending = client.publish_soon({"id": 1, "open": True})
+        client.unsubscribe("s")
+        may_go_on.append(True)
+        cluster.advance(1)
+        cluster.workers.is_paused = False
+        cluster.children[0].wake()
+        pending.result()
+        cluster.advance(1)
+        assert [one.state for one in client.queue_waiting("q")] == ["matched", "cleared"]
+
+
 def test_no_clearing_reaches_an_owner_after_their_notifications_were_discarded():
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         client.queue_put("q", key="id", notify_cleared=True)

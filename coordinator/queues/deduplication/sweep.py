@@ -43,6 +43,8 @@ REST_S_PER_ROW, RETRY_S = 1e-4, 1.0
 PARKED_S = 60.0  # between sweeps while timers are parked, since a validity begins without a change
 TASK_QUEUE = TaskQueue("sweep", name="alarms")
 
+type _Visit = Callable[[Queue, Page], Steps[bool]]
+
 
 def _alarms_of(queue: Queue) -> list[Alarm]:
     if not queue.filters:
@@ -103,9 +105,9 @@ class Sweep:
             yield from awaited(lambda done: self.timers.runner.start(task_queue, turn(done), 0, done))
             return found[0]
 
-        count = self.rules.replaced_count
+        count, version = self.rules.replaced_count, self.rules.version
         yield self.timers.accepted_are_answered(tenant)  # these may still match a removed subscription
-        yield from self._sweep(tenant, in_turn)
+        yield from self._sweep(tenant, version, in_turn)
         self._followed_counts[tenant] = count
 
     def catch_up(self, tenant: str) -> Steps[None]:
@@ -120,26 +122,29 @@ class Sweep:
             count := self.rules.replaced_count
         ):
             with contextlib.suppress(PubSubError):
-                yield from self._sweep(tenant, lambda steps: steps)
+                yield from self._sweep(tenant, self.rules.version, lambda steps: steps)
                 self._followed_counts[tenant] = count
 
-    def _sweep(self, tenant: str, in_turn: Callable[[Steps[int | None]], Steps[int | None]]) -> Steps[None]:
-        removed = Removed()
+    def _sweep(
+        self, tenant: str, version: int, in_turn: Callable[[Steps[int | None]], Steps[int | None]]
+    ) -> Steps[None]:
+        """Later removals than `version` wait for the next sweep, since a batch may still match them."""
+        clear = partial(self._clear, version, Removed())
         for queue in list(self.timers.queues.of_tenant(tenant)):
             for alarm in _alarms_of(queue) if queue.number in self.timers.alert_state.table.counts else ():
+                visit: _Visit = clear if alarm == Alarm.OPEN else self.timers.wake
                 first: int | None = INT64_MIN
                 while first is not None and queue in self.timers.queues:
-                    first = yield from in_turn(self._step(queue, alarm, first, removed))
+                    first = yield from in_turn(self._step(queue, alarm, first, visit))
 
-    def _step(self, queue: Queue, alarm: Alarm, first: int, removed: Removed) -> Steps[int | None]:
+    def _step(self, queue: Queue, alarm: Alarm, first: int, visit: _Visit) -> Steps[int | None]:
         """Go through some keys from a signed one on; return the next."""
         table, has_more = self.timers.alert_state.table, True
 
         def take(page: Page) -> Steps[None]:
             nonlocal has_more
             if queue in self.timers.queues and page.numbers:
-                clear = partial(self._clear, removed) if alarm == Alarm.OPEN else self.timers.wake
-                has_more |= yield from clear(queue, page)
+                has_more |= yield from visit(queue, page)
             yield None
 
         yield self.timers.earlier_have_ended()
@@ -152,11 +157,11 @@ class Sweep:
             yield from table.visit(distinct(np.array(keys, np.int64).view(np.uint64)), take, STEP_SIZE_BYTES)
         return keys[-1] + 1 if len(keys) == STEP_ROWS and keys[-1] < INT64_MAX else None
 
-    def _clear(self, removed: Removed, queue: Queue, page: Page) -> Steps[bool]:
+    def _clear(self, version: int, removed: Removed, queue: Queue, page: Page) -> Steps[bool]:
         """Clear a page's alarms of removed subscriptions; return whether some had to be left."""
         alerts, state = unpack(page.packs), self.timers.alert_state
         at = ((alerts.queue == queue.number) & (alerts.alarm == Alarm.OPEN)).nonzero()[0]
-        at = at[self.rules.are_removed(alerts.handles()[at])]
+        at = at[self.rules.are_removed(alerts.handles()[at], version)]
         if not len(at):
             return False
         room = max(queue.defined.settings.backlog_max - queue.held_count, 1) if queue.refuses else len(at)
