@@ -59,15 +59,13 @@ def alternatives_table() -> str:
     }
     ratios = {label: postgres[alternatives.ratio_of(kind)] for kind, label in labels.items()}
     rows = [(label, f"{_ratio(ratio)} PostgreSQL's") for label, ratio in ratios.items()]
-    rows.append(
-        (
-            "Bare price thresholds, 1,000 ticks at a time",
-            f"{_ratio(prices[ticks.USUAL.ratio])} that of sorted lists",
-        )
-    )
     table = markdown_table((f"With {SEARCHES:,} rules", "Our CPU time"), rows)
-    release = releases.named(line for run in runs for line in run)
-    return f"{table}\n\nMedians of the rounds' ratios, with {release} on {runs[0][0]['cores']} cores."
+    release, of_ticks = map(releases.named, runs)
+    return (
+        f"{table}\n\nMedians of the rounds' ratios, with {release} on {runs[0][0]['cores']} cores. "
+        f"Bare price thresholds, 1,000 ticks at a time, take {_ratio(prices[ticks.USUAL.ratio])} "
+        f"the CPU time of sorted lists ({of_ticks})."
+    )
 
 
 def _ratio(ratio: float) -> str:
