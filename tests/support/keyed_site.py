@@ -71,7 +71,7 @@ class Conditions:
 class Site(Catalogue):
     """Publishes events that say which rows they match, and stands in for the subscriptions and the clock."""
 
-    is_injected, replaced_count = True, 0
+    is_injected, replaced_count, version = True, 0, 0
 
     def __init__(self, folder, quotas=None):
         super().__init__("default")
@@ -97,7 +97,7 @@ class Site(Catalogue):
     def named(self, *_):
         return None
 
-    def are_removed(self, handles):
+    def are_removed(self, handles, version=None):
         return np.zeros(len(handles), bool)
 
     def removed(self):
