@@ -68,6 +68,6 @@ def test_the_readme_gives_wins_and_losses_as_ratios(tmp_path, monkeypatch):
         "in batches | 80 % of PostgreSQL's |",
         "at a time | 64 % of PostgreSQL's |",
         "the rules | 3.0 times PostgreSQL's |",
-        "ticks at a time | 10 times that of sorted lists |",
+        "take 10 times the CPU time of sorted lists",
     ):
         assert row in text
