@@ -259,6 +259,16 @@ def test_a_sweep_leaves_a_later_removal_until_its_batches_are_decided():
         assert [one.state for one in client.queue_waiting("q")] == ["matched", "cleared"]
 
 
+def test_no_clearing_reaches_an_owner_who_left_a_full_queue():
+    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
+        client.queue_put("q", key="id", notify_cleared=True, backlog_max=2)
+        client.subscribe_many([{"expr": "open = true", "owner": owner} for owner in ("ann", "bob")])
+        client.publish({"id": 1, "open": True})
+        client.unsubscribe_owner("ann", discard=True)
+        cluster.advance(5)
+        assert [(one.owner, one.state) for one in client.queue_waiting("q")] == [("bob", "matched")]
+
+
 def test_no_clearing_reaches_an_owner_after_their_notifications_were_discarded():
     with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         client.queue_put("q", key="id", notify_cleared=True)

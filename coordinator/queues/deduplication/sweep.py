@@ -82,7 +82,7 @@ class Sweep:
         count, self._row_count, self._has_parked = self.rules.replaced_count, 0, False
         is_whole = True
         # Also a tenant without alerts, since its accepted publications may open some.
-        for tenant in {one.tenant for one in self.timers.queues.filtering() if _alarms_of(one)}:
+        for tenant in dict.fromkeys(one.tenant for one in self.timers.queues.filtering() if _alarms_of(one)):
             try:
                 yield from self.sweep(tenant)
             except PubSubError:  # a full queue or the store has reported it, and the alarms stay
@@ -91,7 +91,7 @@ class Sweep:
         self._due_s = now_s + PARKED_S if self._has_parked else math.inf
         yield REST_S_PER_ROW * self._row_count if is_whole else RETRY_S
 
-    def sweep(self, tenant: str) -> Steps[None]:
+    def sweep(self, tenant: str, may_overfill: bool = False) -> Steps[None]:
         """Sweep a tenant's queues, beside its publications; raises as `Recorder.keep` does."""
 
         def in_turn(steps: Steps[int | None]) -> Steps[int | None]:
@@ -107,14 +107,13 @@ class Sweep:
 
         count, version = self.rules.replaced_count, self.rules.version
         yield self.timers.accepted_are_answered(tenant)  # these may still match a removed subscription
-        yield from self._sweep(tenant, version, in_turn)
+        yield from self._sweep(tenant, partial(self._clear, version, may_overfill, Removed()), in_turn)
         self._followed_counts[tenant] = count
 
     def catch_up(self, tenant: str) -> Steps[None]:
-        """Queue the clearings that a tenant is owed, as far as there is room for them."""
+        """Queue the clearings that a tenant is owed, also in a full queue, so that a discard finds them."""
         if self._followed_counts.get(tenant) != self.rules.replaced_count:
-            with contextlib.suppress(PubSubError):
-                yield from self.sweep(tenant)
+            yield from self.sweep(tenant, may_overfill=True)
 
     def follow_injected(self, tenant: str) -> Steps[None]:
         """Sweep in a tenant's delivery task queue, so that a test need not wait for it."""
@@ -122,14 +121,13 @@ class Sweep:
             count := self.rules.replaced_count
         ):
             with contextlib.suppress(PubSubError):
-                yield from self._sweep(tenant, self.rules.version, lambda steps: steps)
+                clear = partial(self._clear, self.rules.version, False, Removed())
+                yield from self._sweep(tenant, clear, lambda steps: steps)
                 self._followed_counts[tenant] = count
 
     def _sweep(
-        self, tenant: str, version: int, in_turn: Callable[[Steps[int | None]], Steps[int | None]]
+        self, tenant: str, clear: _Visit, in_turn: Callable[[Steps[int | None]], Steps[int | None]]
     ) -> Steps[None]:
-        """Later removals than `version` wait for the next sweep, since a batch may still match them."""
-        clear = partial(self._clear, version, Removed())
         for queue in list(self.timers.queues.of_tenant(tenant)):
             for alarm in _alarms_of(queue) if queue.number in self.timers.alert_state.table.counts else ():
                 visit: _Visit = clear if alarm == Alarm.OPEN else self.timers.wake
@@ -157,14 +155,21 @@ class Sweep:
             yield from table.visit(distinct(np.array(keys, np.int64).view(np.uint64)), take, STEP_SIZE_BYTES)
         return keys[-1] + 1 if len(keys) == STEP_ROWS and keys[-1] < INT64_MAX else None
 
-    def _clear(self, version: int, removed: Removed, queue: Queue, page: Page) -> Steps[bool]:
-        """Clear a page's alarms of removed subscriptions; return whether some had to be left."""
+    def _clear(
+        self, version: int, may_overfill: bool, removed: Removed, queue: Queue, page: Page
+    ) -> Steps[bool]:
+        """Clear a page's alarms of removed subscriptions; return whether some had to be left.
+
+        Later removals than `version` wait for the next sweep, since a batch may still match them.
+        """
         alerts, state = unpack(page.packs), self.timers.alert_state
         at = ((alerts.queue == queue.number) & (alerts.alarm == Alarm.OPEN)).nonzero()[0]
         at = at[self.rules.are_removed(alerts.handles()[at], version)]
         if not len(at):
             return False
-        room = max(queue.defined.settings.backlog_max - queue.held_count, 1) if queue.refuses else len(at)
+        room = len(at)
+        if queue.refuses and not may_overfill:
+            room = max(queue.defined.settings.backlog_max - queue.held_count, 1)
         orphans, now = alerts.take(at[:room]), state.now()
         yield from self.rules.find_removed(queue.tenant, orphans.handles(), removed)
         matched = self.rules.publication(queue.tenant, [], now.at_us)
@@ -174,7 +179,7 @@ class Sweep:
         plan = DeduplicationPlan(
             None, decision, unchanged_of(alerts, keys, at[:room]), keys, [], [], none, none
         )
-        routed = self._clearings(queue, still_open, removed, matched)
+        routed = self._clearings(queue, still_open, removed, matched)._replace(may_overfill=may_overfill)
         yield None
         yield from self.timers.keep(matched, routed, plan._replace(rows=page.numbers))
         return room < len(at)

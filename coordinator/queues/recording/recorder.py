@@ -277,7 +277,8 @@ class Recorder:
         withdrawals = change.update.withdrawals if change else ()
         withdrawn = Counter(one.queue for one in withdrawals) if withdrawals else {}
         counts = [(one.queue, one.count) for one in header.shares]
-        self._check_room(counts, size_bytes, withdrawn, is_group=bool(routed.members))
+        if not routed.may_overfill:
+            self._check_room(counts, size_bytes, withdrawn, is_group=bool(routed.members))
         if change is not None:
             change.update.nonce = nonce
         number = self._write(header, chunks, change, now_s)

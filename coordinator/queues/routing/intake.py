@@ -203,6 +203,7 @@ class Routed(NamedTuple):
     left_out: Sequence[StoredShare] = ()
     report_offsets: I8 = np.zeros(0, np.int64)
     members: Sequence[StoredMember] = ()
+    may_overfill: bool = False  # a refusing queue takes them even if it is full
 
 
 class QueueIntake:
