@@ -26,6 +26,7 @@ class History:
         self._clock, self._disk = clock, disk
         self.run_id = 0
         self.offsets = [(0.0, clock.wall_offset_s)]  # of the wall clock, each from a time on
+        self.failed_test_s = 0.0  # when the workers last failed to test a condition
         self._checkpoints_s = [0.0, 0.0]  # the last two commits
         self._saved_s = []  # for each run that has ended: its progress before this time is on the disk
 

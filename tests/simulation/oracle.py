@@ -13,9 +13,10 @@ from types import SimpleNamespace
 from typing import NamedTuple
 
 from pubsub_cluster.alerts.transitions import is_legal
-from pubsub_cluster.base.errors import QuotaError
+from pubsub_cluster.base.errors import ClusterError, QuotaError
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.client.queue_items import items_of
+from pubsub_cluster.coordinator.events.clear_when import ClearWhenService
 from pubsub_cluster.coordinator.queues.backlog.chunks import decode_chunk
 from pubsub_cluster.coordinator.queues.backlog.leases import Leases
 from pubsub_cluster.coordinator.queues.backlog.stored import Checkpoint, MergeRecords
@@ -114,6 +115,7 @@ class Oracle(logging.Handler):
         self._watch_rules()
         self._watch_decisions(cluster.patch)
         self._watch_leases(cluster.patch)
+        self._watch_failed_tests(cluster.patch)
         self._watch_large_batches(cluster.patch)
 
     def _kept(self, hook):
@@ -178,6 +180,16 @@ class Oracle(logging.Handler):
             return test if atom.operator == "exists" or atom == has_kind("v", ValueKind.NUMBER) else watched
 
         self._cluster.patch.setattr(naive, "_atom_test", watched_atom_test)
+
+    def _watch_failed_tests(self, patch, run=ClearWhenService.run):
+        def watched(*arguments):
+            try:
+                return (yield from run(*arguments))
+            except ClusterError:
+                self._history.failed_test_s = self._clock.now_s
+                raise
+
+        patch.setattr(ClearWhenService, "run", watched)
 
     def emit(self, record):
         self.trace("log", record.getMessage())

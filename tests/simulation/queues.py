@@ -57,6 +57,9 @@ class QueueLedger:
                     continue
                 alerts = self._possible(key, attempt)
                 outcomes = self.model.outcomes(alerts, rule, events, now)
+                if not rule.is_enabled and self._history.failed_test_s > attempt.arrived_s:
+                    # A paused rule gets no batch refused, so a test that fails leaves its alert as it is.
+                    outcomes |= self.model.outcomes(alerts, rule, [], now)
                 fitting[key] = [one for one in outcomes if one.messages == seen]
                 require(
                     fitting[key],

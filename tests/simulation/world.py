@@ -12,6 +12,7 @@ import warnings
 
 import pytest
 
+from pubsub_cluster.alerts import new_clocks
 from pubsub_cluster.coordinator.transport.backend import TUNER
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue import id_index, interning
@@ -81,6 +82,8 @@ def run_seed(seed, trace=None):
         # Python salts its hashes anew in each process, and these decide how many steps a compaction takes.
         for module in (id_index, interning):
             patch.setattr(module, "hash", _stable_hash, raising=False)
+        # The models keep a late reading late, also where the clock steps by hours between three of them.
+        patch.setattr(new_clocks, "RUN_S", 365 * 86_400)
         tiny = limits.shrink(patch, random.Random(f"limits {seed}"))
         settings["suspend_queues"] = False  # the models expect delivery after a start on a backup too
         with SimulatedCluster(seed=seed, schema=SCHEMA, result_slot_bytes=4_096, **settings) as cluster:
