@@ -28,7 +28,7 @@ from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.demo import stream
 from pubsub_cluster.demo.alerts import Alert, draw_alerts
 from pubsub_cluster.demo.dataset import Flights, read_flights
-from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
+from pubsub_cluster.demo.flight_tables import data_folder
 from pubsub_cluster.protocol.paths import data_flag
 from pubsub_cluster.system.compilers import Compilers, free_cores
 

@@ -243,7 +243,7 @@ def flights(
         # Spark leaves this process waiting, so it generates the alerts meanwhile.
         drawing = thread.submit(_draw_alerts, Path(scratch), alert_count, seed) if alert_count else None
         spark = stages.run("starting Spark", lambda: spark_session(cores, defaults=FOR_RULES))
-        from pubsub_cluster.pipeline.prepare.flights import prepare_flights
+        from pubsub_cluster.demo.flights_job import prepare_flights
 
         found = prepare_flights(spark, output, overwrite=overwrite, on_stage=stages.say)
         drawn = stages.run("generating alerts", drawing.result) if drawing else None
@@ -268,7 +268,7 @@ def _draw_alerts(folder: Path, count: int, seed: int) -> Path:
 
 def _prepare_alerts(spark: Any, output: str, drawn: Path, overwrite: bool, stages: Stages) -> Any:
     """Move a file of alerts into the output, and prepare them."""
-    from pubsub_cluster.pipeline.prepare.flight_tables import flights_schema
+    from pubsub_cluster.demo.flight_tables import flights_schema
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
     folder = locate_table(output, spark) / ALERTS_FOLDER

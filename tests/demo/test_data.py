@@ -10,9 +10,9 @@ import pytest
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.extras import install_advice
+from pubsub_cluster.demo import flight_tables
 from pubsub_cluster.demo.dataset import Flights, read_flights
-from pubsub_cluster.pipeline.prepare import flight_tables
-from pubsub_cluster.pipeline.prepare.flight_tables import data_folder, flights_schema
+from pubsub_cluster.demo.flight_tables import data_folder, flights_schema
 
 EXTRACT = {
     "flights.csv": (

@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
+from pubsub_cluster.demo.flight_tables import data_folder
 from tests.external.downloads import jars
 from tests.external.spark_driver import SEPARATE_EXECUTORS, spark_driver
 from tests.pipeline.flight_extract import write_extract
@@ -153,7 +153,7 @@ def test_guide_examples_run(driver, s3, kafka, tmp_path):
     """Runs the Python blocks and pipeline commands in order, on every 400th flight."""
     extract = write_extract(tmp_path / "flights")
     driver.python(
-        "import pathlib, pubsub_cluster.pipeline.prepare.flights as flights\n"
+        "import pathlib, pubsub_cluster.demo.flights_job as flights\n"
         f"flights.data_folder = lambda: pathlib.Path({str(extract)!r})"
     )
     kafka.produce("flights", [b'{"event_id": 1, "dest": "LAX"}'])

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
+from pubsub_cluster.demo.flight_tables import data_folder
 
 EVERY = 400
 

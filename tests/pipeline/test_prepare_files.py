@@ -189,7 +189,7 @@ def test_commands_report_rejects_with_reasons(spark: SparkSession, tmp_path: Pat
 def test_an_invalid_value_rejects_every_flight_that_is_joined_with_it(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from pubsub_cluster.pipeline.prepare.flights import prepare_flights
+    from pubsub_cluster.demo.flights_job import prepare_flights
     from tests.pipeline.flight_extract import write_extract
 
     folder = write_extract(tmp_path / "extract")
@@ -199,7 +199,7 @@ def test_an_invalid_value_rejects_every_flight_that_is_joined_with_it(
     to_houston = [number for number, row in enumerate(rows, 1) if row[header.index("dest")] == "IAH"]
     rows[to_houston[1] - 1][header.index("distance")] = "far"
     flights.write_text("".join(",".join(row) + "\n" for row in (header, *rows)))
-    monkeypatch.setattr("pubsub_cluster.pipeline.prepare.flights.is_local", lambda _: False)
+    monkeypatch.setattr("pubsub_cluster.demo.flights_job.is_local", lambda _: False)
     found = prepare_flights(spark, str(tmp_path / "out"), folder=folder)
     # Executors on other hosts read copies in the output, which are removed afterwards.
     assert all(row["file"].startswith(str(tmp_path / "out")) for row in rows_of(found.rejects))
@@ -214,9 +214,9 @@ def test_an_invalid_value_rejects_every_flight_that_is_joined_with_it(
 
 
 def test_raw_flights_are_joined_without_validation(spark: SparkSession) -> None:
+    from pubsub_cluster.demo.flight_tables import JOINS
+    from pubsub_cluster.demo.flights_job import joined_flights
     from pubsub_cluster.pipeline.io.positions import BLOCK, INDEX
-    from pubsub_cluster.pipeline.prepare.flight_tables import JOINS
-    from pubsub_cluster.pipeline.prepare.flights import joined_flights
 
     def row(names: Any) -> Any:
         return spark.sql(f"SELECT {', '.join(f'1 AS {name}' for name in dict.fromkeys(names))}")
@@ -232,8 +232,8 @@ def test_worked_example_equals_the_demo_data(spark: SparkSession, tmp_path: Path
     from pubsub_cluster.cli.pipeline.prepare import write_alerts
     from pubsub_cluster.demo.alerts import draw_alerts
     from pubsub_cluster.demo.dataset import flights_of_events, read_flights
-    from pubsub_cluster.pipeline.prepare.flight_tables import flights_schema
-    from pubsub_cluster.pipeline.prepare.flights import prepare_flights
+    from pubsub_cluster.demo.flight_tables import flights_schema
+    from pubsub_cluster.demo.flights_job import prepare_flights
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
     from tests.pipeline.flight_extract import write_extract
 

@@ -192,7 +192,7 @@ def test_busiest_alerts_and_routes_are_ranked() -> None:
 
 
 def test_missing_package_is_reported_before_the_demo_starts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pubsub_cluster.pipeline.prepare.flight_tables.PACKAGE", "no_such_package_here")
+    monkeypatch.setattr("pubsub_cluster.demo.flight_tables.PACKAGE", "no_such_package_here")
     result = CliRunner().invoke(cli, ["demo", "flights", "--json"])
     assert result.exit_code == 1
     assert install_advice("demo") in result.stderr

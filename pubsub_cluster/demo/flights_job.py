@@ -21,6 +21,7 @@ from pyspark.sql import DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
+from pubsub_cluster.demo.flight_tables import JOINS, data_folder, flights_schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.listing import literal
 from pubsub_cluster.pipeline.io.paths import absolute
@@ -28,7 +29,6 @@ from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, numbered, p
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.events import EVENTS_FOLDER, REJECTS_FOLDER, PreparedEvents
-from pubsub_cluster.pipeline.prepare.flight_tables import JOINS, data_folder, flights_schema
 from pubsub_cluster.pipeline.prepare.tables import (
     CORRUPT,
     EVENT_ID,
