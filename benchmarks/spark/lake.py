@@ -38,9 +38,9 @@ from pubsub_cluster.papers.common.measuring.runner import (
 )
 from pubsub_cluster.pipeline.batch import match_files
 from pubsub_cluster.pipeline.building.job import build
-from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
 from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.pipeline.matching.slices import NESTED_EVENTS_ENCODED_MAX
+from pubsub_cluster.pipeline.reading.frames import read_subscriptions
 from pubsub_cluster.pipeline.results import write_result
 from pubsub_cluster.pipeline.spark.session import local_session
 from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_json

@@ -109,8 +109,8 @@ def build(
         spark = stages.run("starting Spark", lambda: spark_session(cores, [*subscriptions, *events]))
         from pubsub_cluster.pipeline.building.job import REFUSED_CODE
         from pubsub_cluster.pipeline.building.job import build as build_layouts
-        from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
         from pubsub_cluster.pipeline.io.paths import absolute
+        from pubsub_cluster.pipeline.reading.frames import read_subscriptions
         from pubsub_cluster.tuner.messages import STATISTICS_FILE
 
         made = build_layouts(

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 def schema_of_rules(schema_file: Path | InlineJson | None, paths: Iterable[str]) -> Schema:
     """Return the schema of ``--schema``, or else that of a backup among the paths."""
-    from pubsub_cluster.pipeline.rule_files import backup_schema
+    from pubsub_cluster.pipeline.reading.files import backup_schema
 
     return backup_schema(paths) if schema_file is None else schema_in(schema_file)
 

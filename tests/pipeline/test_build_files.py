@@ -29,13 +29,7 @@ from tests.support.strategies import cases
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
 from pubsub_cluster.pipeline.building import fragments as of_fragments  # noqa: E402
-from pubsub_cluster.pipeline.building.fragments import (  # noqa: E402
-    COLUMNS,
-    FragmentWriter,
-    WrittenFile,
-    handles_of,
-    map_fragment,
-)
+from pubsub_cluster.pipeline.building.fragments import FragmentWriter, WrittenFile, handles_of, map_fragment  # noqa: E402
 from pubsub_cluster.pipeline.building.parts import (  # noqa: E402
     PlacedFragment,
     make_changes,
@@ -46,6 +40,7 @@ from pubsub_cluster.pipeline.building.parts import (  # noqa: E402
     read_sample,
     write_sample,
 )
+from pubsub_cluster.pipeline.reading.rows import COLUMNS  # noqa: E402
 from tests.support.layout_answers import answers  # noqa: E402
 from tests.support.layout_folders import Row, batch_of, fragments_of, write_fragments  # noqa: E402
 from tests.support.scale import scaled  # noqa: E402

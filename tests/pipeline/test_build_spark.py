@@ -150,7 +150,9 @@ def test_paused_subscriptions_are_stored_and_match_nothing(spark: SparkSession, 
 
 
 def test_build_accepts_the_same_lines_as_load() -> None:
-    from pubsub_cluster.pipeline.building.subscription_rows import is_line_file, row_of_line, rows_of_lines
+    from pubsub_cluster.pipeline.reading.frames import rows_of_lines
+    from pubsub_cluster.pipeline.reading.kinds import is_line_file
+    from pubsub_cluster.pipeline.reading.rows import row_of_line
 
     assert row_of_line(
         b'{"id": "x", "expr": {"attr": "a", "op": "=", "value": 1}, "metadata": {"n": 1}}'
@@ -232,9 +234,10 @@ def test_dialects_are_read_from_exports_lines_and_tables(spark: SparkSession, tm
     assert result.exit_code == 0 and result.stderr.count("uses it") == 1, result.stderr
 
 
-def test_prepare_keeps_filters_as_written() -> None:
-    from pubsub_cluster.pipeline.prepare.subscriptions import FILE, ROW, SubscriptionPreparer
+def test_prepare_keeps_filters_as_written(spark: SparkSession, tmp_path: Path) -> None:
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
-    batch = pa.record_batch({"expr": ["[a]  <> 1"], "dialect": ["sql"], FILE: ["f"], ROW: [1]})
-    (stored,) = SubscriptionPreparer(EMPTY_SCHEMA).rows(batch)["expr"].to_pylist()
+    pq.write_table(pa.table({"expr": ["[a]  <> 1"], "dialect": ["sql"]}), path := tmp_path / "rules.parquet")
+    made = prepare_subscriptions(spark, [str(path)], EMPTY_SCHEMA, str(tmp_path / "out"))
+    (stored,) = pq.read_table(made.subscriptions)["expr"].to_pylist()
     assert json.loads(stored) == {"dialect": "sql", "filter": "[a]  <> 1"}

@@ -2,6 +2,7 @@
 
 import json
 
+import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
@@ -31,24 +32,29 @@ def far_from_utc(spark):
     spark.conf.set("spark.sql.session.timeZone", before)
 
 
+def prepared_rows(spark, paths, output):
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+
+    made = prepare_subscriptions(spark, list(map(str, paths)), EMPTY_SCHEMA, str(output))
+    return pq.read_table(made.subscriptions).sort_by("id").to_pylist()
+
+
 def test_build_and_prepare_read_each_column_type_alike(spark, tmp_path, far_from_utc):
     from pubsub_cluster.pipeline.building.job import build
-    from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
-    from pubsub_cluster.pipeline.io.positions import FILE, ROW
-    from pubsub_cluster.pipeline.io.records import with_json_metadata
-    from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
+    from pubsub_cluster.pipeline.reading.frames import read_subscriptions
 
     expected = {name: (None, YEAR_2099_US, {"a": 1}) for name in BOUNDS}
     for number, (name, bound) in enumerate(BOUNDS.items()):
         absent = {"double": "double('NaN')", "text": "''"}.get(name, f"if(false, {bound}, null)")
         table = spark.sql(
             f"SELECT '{name}' id, 'x = 1' expr, {absent} valid_from, {bound} valid_until, "
-            f"{METADATA[number % 3]} metadata, 'f' `{FILE}`, 1L `{ROW}`"
+            f"{METADATA[number % 3]} metadata"
         )
-        table.drop(FILE, ROW).write.parquet(str(tmp_path / name))
-        [batch] = with_json_metadata(table).toArrow().to_batches()
-        [row] = SubscriptionPreparer(EMPTY_SCHEMA).rows(batch).to_pylist()
-        assert (row["valid_from"], row["valid_until"], json.loads(row["metadata"])) == expected[name]
+        table.write.parquet(str(tmp_path / name))
+    assert expected == {
+        row["id"]: (row["valid_from"], row["valid_until"], json.loads(row["metadata"]))
+        for row in prepared_rows(spark, [tmp_path / name for name in BOUNDS], tmp_path / "prepared")
+    }
     made = build(read_subscriptions(spark, [str(tmp_path / name) for name in BOUNDS]), tmp_path / "layout")
     assert expected == {
         one.subscription_id: (one.valid_from, one.valid_until, json.loads(one.metadata))
@@ -58,21 +64,19 @@ def test_build_and_prepare_read_each_column_type_alike(spark, tmp_path, far_from
 
 def test_clear_when_is_read_in_the_dialect_of_its_row(spark, tmp_path):
     from pubsub_cluster.pipeline.building.job import build
-    from pubsub_cluster.pipeline.io.positions import FILE, ROW
-    from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
     from pubsub_cluster.storage.layout_folder import map_changes
 
     table = spark.sql(
-        f"SELECT *, 'x = 1' expr, 'f' `{FILE}`, 1L `{ROW}` FROM VALUES ('a', null, 'x < 1'), "
+        "SELECT *, 'x = 1' expr FROM VALUES ('a', null, 'x < 1'), "
         "('b', 'sql', 'x < 1'), ('c', 'sql', null), ('d', 'sql', ' '), ('e', null, '') "
         "t(id, dialect, clear_when)"
     )
     expected = {"a": b'"x < 1"', "b": b'{"dialect":"sql","filter":"x < 1"}'}
     cells = [*expected.values(), None, None, None]
-    [batch] = table.toArrow().combine_chunks().to_batches()
-    prepared = SubscriptionPreparer(EMPTY_SCHEMA).rows(batch)
-    assert prepared["id"].to_pylist() == list("abcde")
-    assert prepared["clear_when"].cast("binary").to_pylist() == cells
+    table.write.parquet(str(tmp_path / "table"))
+    prepared = prepared_rows(spark, [tmp_path / "table"], tmp_path / "prepared")
+    assert [row["id"] for row in prepared] == list("abcde")
+    assert [row["clear_when"] and row["clear_when"].encode() for row in prepared] == cells
     made = build(table, tmp_path / "layout")
     assert [one.clear_when for one in changes_in(made)] == cells
     stored = [map_changes(made.folder / one.file).details.clear_when for one in made.changes]
@@ -94,7 +98,7 @@ def test_queue_is_carried_into_the_layout(spark, tmp_path, cell, empty):
 
 
 def test_a_row_without_an_id_keeps_the_id_of_the_releases(spark):
-    from pubsub_cluster.pipeline.rules.sources import _frame_rules
+    from pubsub_cluster.pipeline.reading.sources import _frame_rules
 
     assert _frame_rules(spark.sql("SELECT 'x = 1' expr")).rows[0]["id"] == "dac3f625fe8bf1da110d6988"
 

@@ -10,9 +10,10 @@ import pytest
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.pipeline.building.fragments import COLUMNS, FragmentWriter
+from pubsub_cluster.pipeline.building.fragments import FragmentWriter
 from pubsub_cluster.pipeline.building.parts import make_changes, place
 from pubsub_cluster.pipeline.matching.engine import PartsEngine
+from pubsub_cluster.pipeline.reading.rows import COLUMNS
 from pubsub_cluster.pipeline.storage import cache
 from pubsub_cluster.pipeline.storage.layouts import open_layout
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts

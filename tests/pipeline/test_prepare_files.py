@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import json
 import re
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -129,6 +130,36 @@ def test_yaml_and_json_documents_are_prepared_beside_lines(spark: SparkSession, 
     places = sorted((row["file"], row["row"]) for row in rows_of(found.rejects))
     assert places == [(str(raw / "b.yaml"), 2), (str(raw / "b.yaml"), 3)]
     assert prepare_subscriptions(spark, [str(raw / "b.yaml")], SCHEMA, str(tmp_path / "alone")).written == 2
+
+
+def test_enabled_in_a_table_may_be_a_number_but_only_0_or_1(spark: SparkSession, tmp_path: Path) -> None:
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+
+    table = pa.table({"id": list("abcd"), "expr": ["n = 5"] * 4, "enabled": [0, 1, None, 2]})
+    pq.write_table(table, path := tmp_path / "rules.parquet")
+    found = prepare_subscriptions(spark, [str(path)], SCHEMA, str(tmp_path / "out"), owner_from_id=True)
+    states = {row["owner"]: row["enabled"] for row in rows_of(found.subscriptions)}
+    assert states == {"a": False, "b": True, "c": True}
+    [reject] = rows_of(found.rejects)
+    assert (reject["file"], reject["row"], reject["line"]) == (str(path), 4, "n = 5")
+    assert reject["code"] == "bad_expression"
+
+
+@pytest.mark.parametrize("name", ["rules.parquet", "rules.yaml"])
+def test_date_format_applies_to_the_bounds_of_tables_and_documents(
+    spark: SparkSession, tmp_path: Path, name: str
+) -> None:
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+
+    pq.write_table(
+        pa.table({"id": ["a"], "expr": ["n = 5"], "valid_until": ["05.03.2031"]}), tmp_path / "rules.parquet"
+    )
+    (tmp_path / "rules.yaml").write_text("- {id: a, expr: n = 5, valid_until: 05.03.2031}\n")
+    found = prepare_subscriptions(
+        spark, [str(tmp_path / name)], SCHEMA, str(tmp_path / "out"), date_format="%d.%m.%Y"
+    )
+    [row] = rows_of(found.subscriptions)
+    assert row["valid_until"] == datetime(2031, 3, 5, tzinfo=UTC).timestamp() * 10**6
 
 
 def test_only_duplicate_and_bad_subscription_lines_are_dropped(spark: SparkSession, tmp_path: Path) -> None:

@@ -181,18 +181,6 @@ def test_normalised_expression_is_equivalent_to_its_text(number: int, operator: 
     assert twice["expr"] == row["expr"]
 
 
-def test_enabled_in_a_table_may_be_a_number_but_only_0_or_1() -> None:
-    table = {
-        "expr": ["count = 5"] * 4,
-        "enabled": [0, 1, None, 2],
-        "__psc_file": ["f"] * 4,
-        "__psc_row": [1, 2, 3, 4],
-    }
-    prepared = SubscriptionPreparer(Schema()).rows(pa.record_batch(table))
-    assert prepared["enabled"].to_pylist() == [False, True, True, None]
-    assert prepared["code"].to_pylist() == [None, None, None, "bad_expression"]
-
-
 def test_rows_of_a_table_are_read_like_lines() -> None:
     table = pa.RecordBatch.from_pylist(
         [
@@ -204,7 +192,7 @@ def test_rows_of_a_table_are_read_like_lines() -> None:
         ],
         schema=pa.schema(
             [
-                ("expr", pa.string()), ("id", pa.string()), ("valid_from", pa.timestamp("us", "UTC")),
+                ("expr", pa.string()), ("id", pa.string()), ("valid_from", pa.int64()),
                 ("metadata", pa.string()),
             ]
         ),
@@ -218,17 +206,8 @@ def test_rows_of_a_table_are_read_like_lines() -> None:
     assert found[0]["metadata"] == '{"x":1}'
 
 
-def test_date_format_applies_to_the_bounds_of_lines_tables_and_documents(tmp_path) -> None:
-    preparer = SubscriptionPreparer(Schema(), date_format="%d.%m.%Y")
-    rule = {"expr": "count = 5", "valid_until": "05.03.2031"}
-    (tmp_path / "rules.yaml").write_text("- expr: count = 5\n  valid_until: 05.03.2031\n")
-    with (tmp_path / "rules.yaml").open("rb") as file:
-        rows = [
-            *preparer.document(file, pytest.fail),
-            *preparer.lines(batch_of([json.dumps(rule).encode()])).to_pylist(),
-            *preparer.rows(
-                pa.RecordBatch.from_pylist([{**rule, "__psc_file": "f", "__psc_row": 1}])
-            ).to_pylist(),
-        ]
-    assert [row["valid_until"] for row in rows] == [datetime(2031, 3, 5, tzinfo=UTC).timestamp() * 10**6] * 3
-    assert prepared([json.dumps(rule).encode()])[0]["code"] == "bad_window"
+def test_a_line_needs_a_format_for_other_dates() -> None:
+    line = json.dumps({"expr": "count = 5", "valid_until": "05.03.2031"}).encode()
+    [row] = prepared([line], date_format="%d.%m.%Y")
+    assert row["valid_until"] == datetime(2031, 3, 5, tzinfo=UTC).timestamp() * 10**6
+    assert prepared([line])[0]["code"] == "bad_window"

@@ -49,9 +49,9 @@ def test_the_column_enabled_is_read_alike_from_files_and_frames(spark: Any, tmp_
     import pyarrow as pa
     import pyarrow.parquet as pq
 
-    from pubsub_cluster.pipeline.building.job import standard_rows
-    from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+    from pubsub_cluster.pipeline.reading.frames import read_subscriptions
+    from pubsub_cluster.pipeline.reading.tables import standard_rows
 
     path = str(tmp_path / "a.parquet")
     cells = ["yes", None, "", "Y", "t", "on", " Off", "N", "f", "2024-03-01"]
@@ -73,8 +73,8 @@ def test_an_odd_cell_resumes_no_rule(spark: Any, tmp_path: Path) -> None:
     import pyarrow as pa
     import pyarrow.parquet as pq
 
-    from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+    from pubsub_cluster.pipeline.reading.frames import read_subscriptions
 
     paths = [str(tmp_path / name) for name in ("a.parquet", "b.parquet")]
     for path, ids, cells in zip(paths, ("abc", "d"), (["yes", "no", "tbd"], [False]), strict=True):

@@ -45,9 +45,9 @@ def stream(spark, events, tmp_path):
 
 def test_columns_that_are_named_like_ours_are_ignored(spark, stream, tmp_path):
     from pubsub_cluster.pipeline import RuleTable, build
-    from pubsub_cluster.pipeline.building.job import standard_rows
-    from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+    from pubsub_cluster.pipeline.reading.frames import read_subscriptions
+    from pubsub_cluster.pipeline.reading.tables import standard_rows
     from pubsub_cluster.pipeline.rules import open_rules
 
     rules, path = spark.sql(CODED), str(tmp_path / "rules")

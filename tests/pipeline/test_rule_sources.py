@@ -24,11 +24,11 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.cli.pipeline.rule_options import schema_of_rules
 from pubsub_cluster.pipeline.batch import match
-from pubsub_cluster.pipeline.building.subscription_rows import read_subscriptions
 from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+from pubsub_cluster.pipeline.reading.frames import read_subscriptions
+from pubsub_cluster.pipeline.reading.sources import read_rules, source_of, table_of
 from pubsub_cluster.pipeline.rules import RuleFiles, RuleTable, changes, following, open_rules
 from pubsub_cluster.pipeline.rules.following import follow
-from pubsub_cluster.pipeline.rules.sources import read_rules, source_of, table_of
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 
 if TYPE_CHECKING:

@@ -28,8 +28,9 @@ from pubsub_cluster.pipeline.building.job import build_on_driver
 from pubsub_cluster.pipeline.io.positions import FILE, ROW
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY, NESTING
 from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
+from pubsub_cluster.pipeline.reading.sources import source_of
+from pubsub_cluster.pipeline.reading.tables import standard_table
 from pubsub_cluster.pipeline.rules.following import FollowedSource
-from pubsub_cluster.pipeline.rules.sources import source_of
 from pubsub_cluster.pipeline.streaming.records import begin_batch, read_batch
 from tests.support.stored_mistakes import accepting_mistakes
 
@@ -165,9 +166,11 @@ def test_a_table_may_have_a_search_in_json_form(spark: SparkSession) -> None:
         found = frame.transform(match, spark.createDataFrame(rows), ids=True)
     assert sorted((row.event_id, row.id) for row in found.collect()) == expected
 
-    places = [row | {FILE: "table", ROW: at} for at, row in enumerate(rows)]
-    preparer = SubscriptionPreparer(Schema(), DEFAULT_LIMITS, None)
-    prepared = preparer.rows(pa.RecordBatch.from_pylist(places)).to_pylist()
+    table = standard_table(
+        spark.createDataFrame([row | {FILE: "table", ROW: at} for at, row in enumerate(rows)])
+    )
+    [batch] = table.toArrow().combine_chunks().to_batches()
+    prepared = SubscriptionPreparer(Schema(), DEFAULT_LIMITS, None).rows(batch).to_pylist()
     assert [row["id"] for row in prepared if "search_as_text" in (row["warnings"] or "")] == list(cells)[2:]
     engine = Engine()
     engine.subscribe_many([{"id": row["id"], "expr": json.loads(row["expr"])} for row in prepared])

@@ -8,11 +8,11 @@ import pytest
 
 from pubsub_cluster import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.pipeline.building.fragments import COLUMNS, FragmentWriter
-from pubsub_cluster.pipeline.building.subscription_rows import row_of_line
+from pubsub_cluster.pipeline.building.fragments import FragmentWriter
 from pubsub_cluster.pipeline.io.positions import FILE, ROW
 from pubsub_cluster.pipeline.keyed.settings import backtest_settings, keyed_settings
 from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
+from pubsub_cluster.pipeline.reading.rows import COLUMNS, row_of_line
 from tests.support.subscription_items import INVALID, STORED, VALID
 
 ITEMS = VALID | INVALID

@@ -10,8 +10,9 @@ from typing import Any
 import pyarrow as pa
 
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.pipeline.building.fragments import COLUMNS, FragmentWriter, WrittenFile
+from pubsub_cluster.pipeline.building.fragments import FragmentWriter, WrittenFile
 from pubsub_cluster.pipeline.building.parts import make_changes, make_part, place
+from pubsub_cluster.pipeline.reading.rows import COLUMNS
 from pubsub_cluster.storage.layout_folder import LayoutGeneration, begin_generation, publish_generation
 
 Row = dict[str, Any]

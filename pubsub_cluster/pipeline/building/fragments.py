@@ -13,7 +13,6 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -28,8 +27,8 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form
 from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD, column_linter
 from pubsub_cluster.pipeline.directory import TOMBSTONE, name_of
-from pubsub_cluster.pipeline.io.search_cells import marked_cell, search_of_cell
-from pubsub_cluster.readers.rules.queue_column import queue_of_cell
+from pubsub_cluster.pipeline.reading.cells import expression_bytes, item_of_cells, with_search_read
+from pubsub_cluster.pipeline.reading.rows import COLUMNS, REMOVED_CODE, ROW_SCHEMA
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
@@ -46,27 +45,7 @@ ROWS_PER_CHUNK = 1_000
 CAPACITY_ROWS = 1 << 22
 """Generous because rows may have many literals and untouched pages cost no memory."""
 REJECTS_PER_FLUSH = 10_000
-
-COLUMNS = {
-    "id": pa.string(),
-    "owner": pa.string(),
-    "expr": pa.string(),
-    "valid_from": pa.int64(),
-    "valid_until": pa.int64(),
-    "metadata": pa.string(),
-    "enabled": pa.bool_(),
-    "clear_when": pa.string(),
-    "queue": pa.string(),
-    "handle": pa.int64(),
-    "file": pa.string(),
-    "error": pa.string(),
-    "code": pa.string(),
-}
-"""Input columns, in order: the subscription, an optional handle, its source file and any parse error."""
-REMOVED_CODE = "removed"
-"""The ``code`` of a row that only says that its id is gone."""
 _TOMBSTONE_HANDLE_MIN = 1 << 62
-REFUSED_SCHEMA = pa.schema(list(COLUMNS.items()))
 
 
 class Fragment(NamedTuple):
@@ -250,17 +229,10 @@ class FragmentWriter:
         """Validate a row, keep its details and return the rest as it is stored; raises `CallerError`."""
         if name is None:
             raise ExpressionError("the subscription has no id", remedy="Give every subscription a unique id.")
-        item: dict[str, Any] = {"id": name} if owner is None else {"id": name, "owner": owner}
-        if (valid_from, valid_until, metadata, enabled) != (None, None, None, None):  # else it is quicker
-            item |= {"valid_from": valid_from, "valid_until": valid_until, "enabled": enabled}
-            item["metadata"] = None if metadata is None else _decoded(metadata)
-        if queue is not None:
-            item["queue"] = queue_of_cell(queue)
-        record = record_of(standard_item(item), self._limits)
+        item = item_of_cells(name, owner, valid_from, valid_until, metadata, enabled, queue)
+        record = record_of(item, self._limits)
         if name == self._last_id:  # rows are sorted by id
             raise DuplicateIdError("a subscription with this id exists", seen=name, remedy="Use another id.")
-        if text is None:
-            raise ExpressionError("the expression is missing", remedy='Give it as "expr".')
         if self._has_handles and (handle is None or handle < 1):
             raise ExpressionError(
                 "the handle is missing, duplicated or out of range", seen=handle, limit="1 or more"
@@ -307,15 +279,12 @@ class FragmentWriter:
             return found
         return [*conditions.check(record.clear_when, self._read.form_of, is_stored=self._is_stored), *found]
 
-    def _stored(self, text: str) -> tuple[bytes, list[Finding]]:
+    def _stored(self, text: str | None) -> tuple[bytes, list[Finding]]:
         """Return the expression of a cell as it is stored, and the warnings of reading it."""
         expression = expression_bytes(text)
         if not self._is_stored:
             check_expression_size(len(expression), self._limits)
-        if (cell := marked_cell(expression)) is None:
-            return expression, []
-        search, findings = search_of_cell(cell, self._limits)
-        return msgspec.json.encode(search), findings
+        return with_search_read(expression, self._limits)
 
     def _write(self) -> WrittenFile:
         counts = self._writer.counts()
@@ -357,10 +326,10 @@ class _RejectWriter:
 
     def _flush(self) -> None:
         columns = zip(*(map(_printable, row) for row in self._rows), strict=True)
-        arrays = [pa.array(column, kind) for column, kind in zip(columns, REFUSED_SCHEMA.types, strict=True)]
+        arrays = [pa.array(column, kind) for column, kind in zip(columns, ROW_SCHEMA.types, strict=True)]
         if self._writer is None:
-            self._writer = pq.ParquetWriter(self._path, REFUSED_SCHEMA)
-        self._writer.write_batch(pa.RecordBatch.from_arrays(arrays, schema=REFUSED_SCHEMA))
+            self._writer = pq.ParquetWriter(self._path, ROW_SCHEMA)
+        self._writer.write_batch(pa.RecordBatch.from_arrays(arrays, schema=ROW_SCHEMA))
         self._rows = []
 
     def finish(self) -> WrittenFile | None:
@@ -384,21 +353,6 @@ def _values(column: pa.Array) -> list[Any]:
         found = column.cast(pa.binary()).to_pylist()
         values = [None if one is None else one.decode(errors="surrogateescape") for one in found]
     return values
-
-
-def expression_bytes(text: str) -> bytes:
-    """Return the stored JSON bytes of an expression given in JSON or text form."""
-    head = text.lstrip()[:1]
-    if head in ("{", '"'):
-        return text.strip().encode()
-    return msgspec.json.encode(text)
-
-
-def _decoded(metadata: str) -> Any:
-    try:
-        return msgspec.json.decode(metadata)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise ExpressionError("the metadata is not JSON", seen=str(error)) from None
 
 
 def map_fragment(path: Path) -> Fragment:

@@ -27,7 +27,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from py4j.protocol import Py4JError
 from pyspark.errors import PySparkException
-from pyspark.sql import DataFrame, SparkSession, Window
+from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError, StoreError
@@ -36,13 +36,12 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.building import generations, tasks
-from pubsub_cluster.pipeline.building.fragments import COLUMNS, REFUSED_SCHEMA, FragmentWriter, WrittenFile
+from pubsub_cluster.pipeline.building.fragments import FragmentWriter, WrittenFile
 from pubsub_cluster.pipeline.building.generations import WORK_DIR
 from pubsub_cluster.pipeline.building.parts import (
     PlacedFragment,
     place,
 )
-from pubsub_cluster.pipeline.building.subscription_rows import SPARK_TYPES, standard_table
 from pubsub_cluster.pipeline.building.workspace import (
     RemoteWorkspace,
     Report,
@@ -51,12 +50,12 @@ from pubsub_cluster.pipeline.building.workspace import (
     Workspace,
 )
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
-from pubsub_cluster.pipeline.io.records import with_standard_names
-from pubsub_cluster.pipeline.io.rule_columns import lookalike_notes, missing_columns, read_columns
 from pubsub_cluster.pipeline.layers import LAYER_FACT
 from pubsub_cluster.pipeline.matching.columns import columns_of
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
-from pubsub_cluster.pipeline.rule_files import Rules
+from pubsub_cluster.pipeline.reading.columns import lookalike_notes, missing_columns, with_standard_names
+from pubsub_cluster.pipeline.reading.rows import COLUMNS, ROW_SCHEMA, Rules
+from pubsub_cluster.pipeline.reading.tables import standard_rows
 from pubsub_cluster.pipeline.spark.failures import root_cause
 from pubsub_cluster.pipeline.spark.memory import executor_memory_bytes
 from pubsub_cluster.pipeline.storage.files import Location, local_copy, locate, remove, writing_into
@@ -183,8 +182,10 @@ def build_on_executors(
 ) -> LayoutGeneration:
     """Do `build`, or make a `layer` of a stream from rows that are `marked_as_own`."""
     spark = subscriptions.sparkSession
-    has_handles = "handle" in with_standard_names(subscriptions).columns
-    rows = standard_rows(subscriptions)
+    columns = with_standard_names(subscriptions).columns
+    if missing := [name for name in ("id", "expr") if name not in columns]:
+        raise missing_columns(missing, columns)
+    rows, has_handles = standard_rows(subscriptions), "handle" in columns
     check_output(
         root, output_kinds.LAYOUT, [*inputs_of(subscriptions), *inputs_of(events), statistics], spark
     )
@@ -259,7 +260,7 @@ def build_on_driver(
     is_stored: bool = False,
 ) -> tuple[LayoutGeneration, list[str]]:
     """Like `build`, in this process and as one part; also return the warnings. No invalid rule fails it."""
-    has_handles = any("handle" in row for row in rules.rows)
+    has_handles = rules.has_handles
     rows = sorted(rules.rows, key=lambda row: row.get("id") or "")
     number, target = generations.begin(root)
     with _undone_on_error(target), writing_into(target) as folder:
@@ -268,7 +269,7 @@ def build_on_driver(
         writer = FragmentWriter(
             work, rules.schema, rules.limits, has_handles, is_delta=is_delta, is_stored=is_stored
         )
-        fragments = [*writer.add(pa.RecordBatch.from_pylist(rows, REFUSED_SCHEMA)), *writer.finish()]
+        fragments = [*writer.add(pa.RecordBatch.from_pylist(rows, ROW_SCHEMA)), *writer.finish()]
         refused = fragments.pop() if fragments and fragments[-1].kind == REFUSED_DIR else None
         count, codes = (
             sum(one.rows for one in fragments),
@@ -398,24 +399,6 @@ def _finish_generation(begun: LayoutGeneration, reported: list[Report], part_cou
         facts={**begun.facts, **facts},
         changes=tuple(ChangesInfo(*one) for one in _put_in_place(begun.folder, "changes", of_changes)),
     )
-
-
-def standard_rows(subscriptions: DataFrame) -> DataFrame:
-    """Select `COLUMNS`; a duplicated handle is kept only on its first row."""
-    subscriptions = with_standard_names(subscriptions)
-    if missing := [name for name in ("id", "expr") if name not in subscriptions.columns]:
-        raise missing_columns(missing, subscriptions.columns)
-    subscriptions = standard_table(read_columns(subscriptions))
-    known = set(subscriptions.columns)
-    wanted = []
-    for name, kind in COLUMNS.items():
-        column = F.col(name) if name in known else F.lit(None)
-        wanted.append(column.cast(SPARK_TYPES[kind]).alias(name))
-    rows = subscriptions.select(wanted)
-    if "handle" not in known:
-        return rows
-    again = F.row_number().over(Window.partitionBy("handle").orderBy("id", "expr")) > 1
-    return rows.withColumn("handle", F.when(again, F.lit(None)).otherwise(F.col("handle")))
 
 
 def part_count_for(spark: SparkSession, size_bytes: int, part_bytes: int | None = None) -> int:

@@ -9,80 +9,64 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
-from typing import IO, Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 import pyarrow as pa
 from pyspark.sql import DataFrame, Observation, SparkSession, Window
 from pyspark.sql import functions as F
 
-from pubsub_cluster.base.errors import CallerError, DuplicateIdError, ExpressionError, PubSubError
+from pubsub_cluster.base.errors import CallerError, DuplicateIdError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
-from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
+from pubsub_cluster.language.dialects import dialect_of, filters_in
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.record import (
-    OPTIONAL_KEYS,
-    WINDOW_KEYS,
     about_clear_when,
     record_of,
-    standard_item,
 )
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import ExpressionReader, Form
+from pubsub_cluster.language.subscription import ExpressionReader, Form, decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.written import confirm
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.bad_files import BadFile
-from pubsub_cluster.pipeline.io.enabled_column import with_text_enabled
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute, local_path
-from pubsub_cluster.pipeline.io.positions import FILE, ROW, data_columns, numbered, plain_file
-from pubsub_cluster.pipeline.io.records import (
-    column_values,
-    columns_of,
-    with_json_metadata,
-    with_standard_names,
-)
-from pubsub_cluster.pipeline.io.rule_columns import lookalike_notes
-from pubsub_cluster.pipeline.io.search_cells import search_of_cell
+from pubsub_cluster.pipeline.io.positions import FILE, ROW, numbered, plain_file
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, document_files, opened
+from pubsub_cluster.pipeline.prepare.events import REJECTS_FOLDER
 from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
-from pubsub_cluster.pipeline.rule_files import RuleFiles, is_backup, is_parquet_table, read_backup, read_files
-from pubsub_cluster.pipeline.storage.files import local_copy, locate
+from pubsub_cluster.pipeline.reading.cells import (
+    expression_bytes,
+    item_of_cells,
+    search_of_cell,
+    with_search_read,
+)
+from pubsub_cluster.pipeline.reading.columns import lookalike_notes, read_columns, with_standard_names
+from pubsub_cluster.pipeline.reading.files import FileContents, RuleFiles, read_as_applied, read_documents
+from pubsub_cluster.pipeline.reading.frames import frame_of
+from pubsub_cluster.pipeline.reading.kinds import DOCUMENT_NAME, Kind, document_files, kind_of
+from pubsub_cluster.pipeline.reading.rows import FIELDS, Row, row_of_record
+from pubsub_cluster.pipeline.reading.tables import spark_schema, standard_table, with_owners
+from pubsub_cluster.pipeline.storage.remote import escape_glob
 from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.protocol.subscription_lines import read_item
-from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
+from pubsub_cluster.readers import ReadOptions
 from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.rules.parameters import Parameters
-from pubsub_cluster.readers.rules.queue_column import queue_of_cell
 from pubsub_cluster.readers.rules.validity import with_iso_bounds
-from pubsub_cluster.readers.truth_values import TRUTH_VALUES
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 
-SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
-_OTHER_SUFFIXES = (".csv", ".tsv", ".xlsx", ".xlsm", ".arrow", ".feather", ".zip", ".tar", ".tgz")
+SUBSCRIPTIONS_FOLDER = "subscriptions"
 LINE_SHOWN_MAX = 4_096
 PARTS_CACHED_MAX, PART_SIZE_BYTES_MAX = 32_768, 512
-PLACES = [(FILE, pa.string()), (ROW, pa.int64())]
-PREPARED = [
-    ("id", pa.string()), ("owner", pa.string()), ("expr", pa.string()), ("valid_from", pa.int64()),
-    ("valid_until", pa.int64()), ("metadata", pa.string()), ("enabled", pa.bool_()),
-    ("clear_when", pa.string()), ("queue", pa.string()),
-]  # fmt: skip
-REFUSED = [("line", pa.string()), ("error", pa.string()), ("code", pa.string())]
-_WARNINGS = ("warnings", pa.string())  # JSON; only summarised, never written
-_ARROW = pa.schema([*PLACES, *PREPARED, *REFUSED, _WARNINGS])
-_SPARK_TYPES = {pa.string(): "string", pa.int64(): "long", pa.bool_(): "boolean"}
-_SPARK = ", ".join(f"{name} {_SPARK_TYPES[kind]}" for name, kind in [*PLACES, *PREPARED, *REFUSED, _WARNINGS])
-REJECTS = ("file", "row", "line", "error", "code")
-
-# File, row number, text to show if the row is rejected, and a function that parses it.
-_InputRow: TypeAlias = tuple[str | None, int | None, Any, Callable[[], dict[str, Any] | None]]
+_COLUMNS = {FILE: pa.string(), ROW: pa.int64(), **FIELDS}
+_COLUMNS |= dict.fromkeys(("line", "error", "code", "warnings"), pa.string())
+"""A place, and its subscription or why it is rejected. The warnings are JSON, and are only summarised."""
 
 
 class PreparedSubscriptions(NamedTuple):
@@ -124,8 +108,6 @@ class SubscriptionPreparer:
         Default owner.
     date_format : str or sequence of str, optional
         Formats of ``valid_from`` and ``valid_until``, as for `ReadOptions`.
-    encoding : str, optional
-        Of files that are read whole.
     """
 
     def __init__(
@@ -134,10 +116,8 @@ class SubscriptionPreparer:
         limits: Limits = DEFAULT_LIMITS,
         owner: str | None = None,
         date_format: str | Sequence[str] | None = None,
-        encoding: str | None = None,
     ) -> None:
-        self._options = ReadOptions(date_format=date_format, encoding=encoding)
-        self._dates = DateReader(self._options.date_formats)
+        self._dates = DateReader(ReadOptions(date_format=date_format).date_formats)
         self._schema = schema
         self._limits = limits
         self._owner = owner
@@ -147,7 +127,7 @@ class SubscriptionPreparer:
         self._remembered = lru_cache(PARTS_CACHED_MAX)(self._rewritten)
 
     def prepared(self, item: dict[str, Any], place: str) -> dict[str, Any]:
-        """Return a subscription as a row of `PREPARED`.
+        """Return a subscription as a row of `FIELDS`.
 
         Parameters
         ----------
@@ -166,7 +146,7 @@ class SubscriptionPreparer:
         stored, form = self._compiled(item["expr"], written)
         if _may_confirm(written):  # rewriting has lost the confirmations, and `build` needs them
             stored = msgspec.json.encode(confirm(msgspec.json.decode(stored), bool(self._schema.attributes)))
-        row = columns_of(record) | {"expr": stored.decode()}
+        row = row_of_record(record) | {"expr": stored.decode()}
         found = list(self._linter.check(form, written, record.valid_from, record.valid_until))
         if dialect_of(item["expr"]) == "search" and isinstance(typed := item["expr"]["filter"], str):
             found += search_of_cell(typed, self._limits)[1]
@@ -196,133 +176,63 @@ class SubscriptionPreparer:
         return expression_from_any(given, self._limits, self._schema)
 
     def lines(self, batch: pa.RecordBatch) -> pa.RecordBatch:
-        """Prepare lines: columns ``line`` (bytes) and `PLACES`; blank lines are left out."""
-        rows = (column_values(batch, name) for name in ("line", FILE, ROW))
-        return self._table(
-            (file, number, line, partial(read_item, with_iso_bounds(line or b"", self._dates), self._owner))
-            for line, file, number in zip(*rows, strict=True)
-        )
+        """Prepare lines: columns ``line`` (bytes), `FILE` and `ROW`; blank lines are left out."""
+        lines = zip(*(batch.column(name).to_pylist() for name in ("line", FILE, ROW)), strict=True)
+        return _batch(self._outcome(file, at, line, partial(self._read, line)) for line, file, at in lines)
 
     def rows(self, batch: pa.RecordBatch) -> pa.RecordBatch:
-        """Prepare rows with ``expr``, optional subscription columns and `PLACES`."""
-        names = [name for name in ("expr", "dialect", *OPTIONAL_KEYS) if name in batch.schema.names]
-        columns = [column_values(batch, name) for name in names]
-        rows = [dict(zip(names, values, strict=True)) for values in zip(*columns, strict=True)]
-        return self._table(
-            (file, number, row["expr"], partial(self._item, row))
-            for row, file, number in zip(
-                rows, column_values(batch, FILE), column_values(batch, ROW), strict=True
-            )
-        )
+        """Prepare the rows of a `standard_table` that also has ``line``, `FILE` and `ROW`."""
+        return _batch(map(self._of_row, batch.to_pylist()))
 
-    def document(
-        self, file: IO[bytes], on_note: Callable[[str], None], parameters: Parameters | None = None
-    ) -> list[dict[str, Any]]:
-        """Prepare the rules of a whole file, in any format that ``load`` reads."""
-        refused: list[dict[str, Any]] = []
+    def contents(self, found: FileContents, path: str = "") -> list[Row]:
+        """Prepare what the driver has read; `path` is that of a backup."""
+        if found.saved is not None:
+            saved = enumerate(found.saved.rows, 1)
+            return [self._of_row(row | {"line": row["expr"], FILE: path, ROW: at}) for at, row in saved]
+        rows = [
+            self._outcome(file, at, msgspec.json.encode(item), item.copy) for file, at, item in found.items
+        ]
+        return rows + [_rejected(bad.path, bad.line or None, None, bad.error) for bad in found.bad]
 
-        def on_bad(bad: BadLine) -> None:
-            refused.append(_unread(file.name, bad))
+    def _read(self, line: bytes | None) -> dict[str, Any] | None:
+        return read_item(with_iso_bounds(line or b"", self._dates), None)
 
-        reader = SubscriptionReader(
-            file,
-            options=self._options,
-            on_bad=on_bad,
-            on_note=lambda note: on_note(str(note)),
-            shared_parameters=parameters,
-        )
-        rows = self._table(
-            (file.name, number, msgspec.json.encode(item), item.copy)
-            for _, number, item in reader.items(self._owner)
-        )
-        return [*rows.to_pylist(), *refused]
+    def _of_row(self, row: Row) -> Row:
+        if row.get("code") is not None:  # a cell could not be converted
+            return {name: row[name] for name in (FILE, ROW, "error", "code")} | {"line": _shown(row["line"])}
+        return self._outcome(row[FILE], row[ROW], row.get("line"), partial(self._item, row))
 
-    def as_applied(
-        self, spark: SparkSession, files: RuleFiles, on_note: Callable[[str], None], parameters: Parameters
-    ) -> list[dict[str, Any]]:
-        """Prepare a backup, or a rule folder or file with the ids and owners that ``apply`` gives."""
-        with local_copy(locate(files.path, spark)) as local:
-            if is_backup(local):
-                saved = enumerate(read_backup(local).rows, 1)
-                places = [row | {FILE: str(files.path), ROW: number} for number, row in saved]
-                return list(self.rows(pa.RecordBatch.from_pylist(places, _ARROW)).to_pylist())
-            found = read_files(local, files, parameters, self._options)
-        for note in found.notes:
-            on_note(str(note))
-        default = {} if self._owner is None else {"owner": self._owner}
-        rows = self._table(
-            (file, number, msgspec.json.encode(item), (default | item).copy)
-            for file, number, item in found.items
-        )
-        return [*rows.to_pylist(), *(_unread(bad.path, bad) for bad in found.bad)]
-
-    def _item(self, row: dict[str, Any]) -> dict[str, Any]:
-        """Return a row of a table as a subscription."""
-        if row["expr"] is None:
-            raise ExpressionError("the expression is missing", remedy="Give it in the column `expr`.")
-        item = {"expr": self._expression(row, "expr")}
-        item |= {name: value for name, value in row.items() if name in OPTIONAL_KEYS and value is not None}
-        if isinstance(cell := item.get("clear_when"), str):
+    def _item(self, row: Row) -> dict[str, Any]:
+        names = "id", "owner", "valid_from", "valid_until", "metadata", "enabled", "queue"
+        item = item_of_cells(*map(row.get, names)) | {"expr": self._expression(row["expr"])}
+        if (cell := row.get("clear_when")) and not cell.isspace():
             try:
-                item["clear_when"] = self._expression(row, "clear_when") if cell.strip() else None
+                item["clear_when"] = self._expression(cell)
             except CallerError as error:
                 raise about_clear_when(error) from None
-        for name in WINDOW_KEYS:
-            if isinstance(item.get(name), str):
-                item[name] = self._dates.iso(item[name]) or item[name]
-        if "queue" in item:
-            item["queue"] = queue_of_cell(item["queue"])
-        if "enabled" in item:
-            item["enabled"] = TRUTH_VALUES.get(str(item["enabled"]).lower(), item["enabled"])
-        if isinstance(item.get("metadata"), str):
-            item["metadata"] = _metadata(item["metadata"])
-        if self._owner is not None:
-            item.setdefault("owner", self._owner)
-        return standard_item(item)
+        return item
 
-    def _expression(self, row: dict[str, Any], column: str) -> Any:
-        if (dialect := row.get("dialect")) == "search":
-            return search_of_cell(row[column], self._limits)[0]
-        if dialect:
-            return in_dialect(row[column], dialect)
-        item = read_item(row[column].encode(errors="surrogatepass"), None)
-        if item is None or item.keys() != {"expr"}:
-            raise ExpressionError(f"column `{column}` holds no expression", seen=row[column])
-        return item["expr"]
+    def _expression(self, cell: str | None) -> Any:
+        return decoded(with_search_read(expression_bytes(cell), self._limits)[0])
 
-    def _table(self, given: Iterable[_InputRow]) -> pa.RecordBatch:
-        found: list[dict[str, Any]] = []
-        for file, number, text, read in given:
-            row: dict[str, Any] = {FILE: file, ROW: number}
-            try:
-                item = read()
-                if item is None:
-                    continue
-                row |= self.prepared(item, _default_id(file, number))
-            except PubSubError as error:
-                row |= {"line": _shown(text), "error": str(error), "code": error.code}
-            found.append(row)
-        return pa.RecordBatch.from_pylist(found, schema=_ARROW)
+    def _outcome(self, file: str, number: int, text: Any, read: Callable[[], dict[str, Any] | None]) -> Row:
+        """Return the row of what `read` gives, which is empty for a blank line. A reject shows `text`."""
+        try:
+            if (item := read()) is None:
+                return {}
+            if self._owner is not None:
+                item.setdefault("owner", self._owner)
+            return {FILE: file, ROW: number} | self.prepared(item, _default_id(file, number))
+        except PubSubError as error:
+            return _rejected(file, number, text, error)
 
 
-def _unread(file: str, bad: BadLine) -> dict[str, Any]:
-    return {FILE: file, ROW: bad.line or None, "error": str(bad.error), "code": bad.error.code}
+def _batch(rows: Iterable[Row]) -> pa.RecordBatch:
+    return pa.RecordBatch.from_pylist(list(filter(None, rows)), pa.schema(_COLUMNS))
 
 
-def preparer(
-    schema: Schema,
-    limits: Limits,
-    owner: str | None,
-    form: str,
-    date_format: str | Sequence[str] | None = None,
-) -> Callable[[Iterable[pa.RecordBatch]], Iterator[pa.RecordBatch]]:
-    """Return a `DataFrame.mapInArrow` function that prepares subscriptions, with one reader per task."""
-
-    def prepare(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-        mine = SubscriptionPreparer(schema, limits, owner, date_format)
-        return map(mine.lines if form == "ndjson" else mine.rows, batches)
-
-    return prepare
+def _rejected(file: str, number: int | None, text: Any, error: PubSubError) -> Row:
+    return {FILE: file, ROW: number, "line": _shown(text), "error": str(error), "code": error.code}
 
 
 def reject_duplicates(prepared: DataFrame, replace: bool = False) -> DataFrame:
@@ -347,56 +257,28 @@ def reject_duplicates(prepared: DataFrame, replace: bool = False) -> DataFrame:
     return prepared.withColumn("_nth", F.row_number().over(by_id)).select(FILE, ROW, *columns)
 
 
-def read_subscriptions(frames: list[DataFrame], form: str) -> DataFrame:
-    """Return the lines of NDJSON files, or the rows of Parquet files, with file and number."""
+def _lines(frames: list[DataFrame]) -> DataFrame:
+    """Return the lines of text files, with file and number."""
     table = union_of(frames)
-    if form == "ndjson":
-        lines = numbered(table, table, FILE, ROW)
-        return lines.select(F.col(LINE).alias("line"), plain_file().alias(FILE), ROW)
-    table = with_standard_names(table.withColumn(FILE, plain_file()))
-    if "expr" not in table.columns:
-        raise CallerError("the table has no column `expr`", seen=data_columns(table), remedy="Rename it.")
-    known = [name for name in ("expr", "dialect", *OPTIONAL_KEYS) if name in table.columns]
-    rows = table.select(*known, FILE, ROW)
-    has_map = "map<" in dict(rows.dtypes).get("metadata", "")  # Arrow would give it as a list of pairs
-    return with_json_metadata(rows) if has_map else rows
+    return numbered(table, table, FILE, ROW).select(F.col(LINE).alias("line"), plain_file().alias(FILE), ROW)
 
 
-def _prepared_documents(
-    spark: SparkSession,
-    files: list[str],
-    mine: SubscriptionPreparer,
-    on_note: Callable[[str], None],
-    parameters: Parameters,
-) -> list[DataFrame]:
-    """Return the prepared rows of files that are read whole: one DataFrame, or none without files."""
-    if not files:
-        return []
-    rows = [row for file in opened(spark, files) for row in mine.document(file, on_note, parameters)]
-    if unnamed := [row["id"] for row in rows if row.get("id") == _default_id(row[FILE], row[ROW])]:
-        on_note(
-            f"rules without an id are named by their place, such as {unnamed[0]!r}. For the ids that "
-            "`apply` gives them, pass the name of its set: --name SET."
-        )
-    return [_frame_of(spark, rows)]
+def _rows(frame: DataFrame, owner_from_id: bool, date_formats: Sequence[str]) -> DataFrame:
+    """Return the rows of Parquet files in the standard form, with file and number."""
+    table = read_columns(frame.drop("handle"), FILE, ROW)
+    table = table.withColumns({FILE: plain_file(), "line": F.col("expr").cast("string")})
+    return with_owners(standard_table(table, date_formats=date_formats), None, owner_from_id)
 
 
 def _default_id(file: str | None, number: int | None) -> str:
     return f"{(file or 'row').rpartition('/')[2]}:{number}"
 
 
-def _frame_of(spark: SparkSession, rows: list[dict[str, Any]]) -> DataFrame:
-    return spark.createDataFrame([tuple(map(row.get, _ARROW.names)) for row in rows], _SPARK)
-
-
 def _is_read_as_applied(spark: SparkSession, path: str, form: str | None, is_asked: bool) -> bool:
-    """Return whether to use the readers of ``apply``: on request, or for what only they can read."""
-    if is_asked:
-        return not is_parquet_table(locate(path, spark))
+    """Return whether to use the readers of ``apply``: on request, or for a file that only they can read."""
     local = local_path(path)
-    if form is not None or local is None or not local.is_file():
-        return False
-    return local.suffix.lower() in _OTHER_SUFFIXES or is_backup(local)
+    is_other_file = form is None and local and local.is_file() and "ndjson" not in named_formats([path])
+    return bool(is_asked or is_other_file) and kind_of(path, spark, is_asked) is Kind.APPLIED
 
 
 def _listing(spark: SparkSession, paths: Sequence[str], form: str | None) -> Listing:
@@ -508,22 +390,30 @@ def prepare_subscriptions(
     listing = listing.without([BadFile(file, f"it is not named as {form}") for file in foreign])
     split = {file: listing.files[file] for file in sorted(listing.files.keys() - set(documents))}
     listing = listing._replace(files=split, ignored=(*foreign, *documents))
-    mine = SubscriptionPreparer(schema, limits, owner, date_format, encoding)
-    values = Parameters(parameters)
-    on_driver = _prepared_documents(spark, documents, mine, on_warning, values)
-    if owner_from_id and rest:
-        raise CallerError(
-            "a Parquet table cannot take its owners from its ids", remedy="Add a column `owner`."
-        )
-    if as_applied:
-        sources = (RuleFiles(path, name, owner_from_id) for path in as_applied)
-        rows = [row for files in sources for row in mine.as_applied(spark, files, on_warning, values)]
-        on_driver.append(_frame_of(spark, rows))
-    for note in values.unused_notes():
+    preparer = partial(SubscriptionPreparer, schema, limits, owner, date_format)
+    values, options = Parameters(parameters), ReadOptions(date_format=date_format, encoding=encoding)
+    read = (
+        [(read_documents(list(map(escape_glob, documents)), spark, values, options), "")] if documents else []
+    )
+    read += [
+        (read_as_applied(RuleFiles(path, name, owner_from_id), spark, values, options), path)
+        for path in as_applied
+    ]
+    for note in (*(note for found, _ in read for note in found.notes), *values.unused_notes()):
         on_warning(str(note))
+    rows = [row for found, path in read for row in preparer().contents(found, path)]
+    if unnamed := [row["id"] for row in rows if row.get("id") == _default_id(row[FILE], row[ROW])]:
+        on_warning(
+            f"rules without an id are named by their place, such as {unnamed[0]!r}. For the ids that "
+            "`apply` gives them, pass the name of its set: --name SET."
+        )
+    on_driver = [frame_of(spark, rows, _COLUMNS)] if read else []
     subscriptions, rejects = f"{output}/{SUBSCRIPTIONS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
-    work = preparer(schema, limits, owner, form, date_format)
     mode = "overwrite" if overwrite else "error"
+
+    def prepare(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+        mine = preparer()  # one for each task
+        return map(mine.lines if form == "ndjson" else mine.rows, batches)
 
     def run(good: Listing) -> tuple[DataFrame, dict[str, int], Listing]:
         nonlocal mode
@@ -531,10 +421,14 @@ def prepare_subscriptions(
         frames, good = read_frames(spark, good)
         if not on_driver:
             good.check_readable()
-        frames = [with_text_enabled(frame) for frame in frames]
+        frames = [with_standard_names(frame) for frame in frames]
         for text in lookalike_notes(list(dict.fromkeys(name for one in frames for name in one.columns))):
             on_warning(text)
-        validated = [read_subscriptions(frames, form).mapInArrow(work, _SPARK)] if frames else []
+        if form != "ndjson":
+            frames = [_rows(frame, owner_from_id, options.date_formats) for frame in frames]
+        elif frames:
+            frames = [_lines(frames)]
+        validated = [frame.mapInArrow(prepare, spark_schema(_COLUMNS)) for frame in frames]
         # Persisted because the result is written to two outputs.
         outcome = reject_duplicates(union_of([*validated, *on_driver]), replace).persist()
         seen = Observation()
@@ -545,7 +439,7 @@ def prepare_subscriptions(
         )
         how, mode = mode, "overwrite"
         try:
-            write_parquet(accepted.select([name for name, _ in PREPARED]), subscriptions, how)
+            write_parquet(accepted.select(*FIELDS), subscriptions, how)
         except Exception:
             outcome.unpersist()
             raise
@@ -573,13 +467,6 @@ def prepare_subscriptions(
         counts["read"], counts["read"] - counts["rejected"], counts["rejected"],
         {row["code"]: row["count"] for row in codes}, listing.bad,
     )  # fmt: skip
-
-
-def _metadata(text: str) -> Any:
-    try:
-        return msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise ExpressionError(f"metadata is not JSON: {error}", seen=text) from None
 
 
 def _shown(text: Any) -> str | None:

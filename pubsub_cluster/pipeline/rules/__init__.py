@@ -1,15 +1,14 @@
 """Turns each source of rules into a layout that Spark's workers can map, and keeps it current for a stream.
 
-Start with `opening`, which does this once for a batch job, and `sources`, which reads each kind of source.
-`following` is the entrance for streams. It stores changes as small layers, so that an edit does not rebuild
-the whole layout.
+Start with `opening`, which does this once for a batch job. `following` is the entrance for streams. It stores
+changes as small layers, so that an edit does not rebuild the whole layout. `pipeline.reading` reads them.
 """
 
 from __future__ import annotations
 
-from pubsub_cluster.pipeline.rule_files import RuleFiles
+from pubsub_cluster.pipeline.reading.files import RuleFiles
+from pubsub_cluster.pipeline.reading.sources import RuleSource, RuleTable
 from pubsub_cluster.pipeline.rules.asked_columns import check_rule_columns
 from pubsub_cluster.pipeline.rules.opening import open_rules
-from pubsub_cluster.pipeline.rules.sources import RuleSource, RuleTable
 
 __all__ = ["RuleFiles", "RuleSource", "RuleTable", "check_rule_columns", "open_rules"]

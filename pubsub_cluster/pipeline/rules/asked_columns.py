@@ -8,10 +8,9 @@ from pathlib import Path
 from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
-from pubsub_cluster.pipeline.io.records import with_standard_names
-from pubsub_cluster.pipeline.io.rule_columns import lookalike_notes, missing_columns
-from pubsub_cluster.pipeline.rule_files import RuleFiles
-from pubsub_cluster.pipeline.rules.sources import RuleSource, RuleTable, is_frame, is_layout, table_of
+from pubsub_cluster.pipeline.reading.columns import lookalike_notes, missing_columns, with_standard_names
+from pubsub_cluster.pipeline.reading.files import RuleFiles
+from pubsub_cluster.pipeline.reading.sources import RuleSource, RuleTable, is_frame, is_layout, table_of
 
 
 def check_rule_columns(rules: RuleSource, spark: SparkSession, ids: bool | None, owners: bool) -> None:

@@ -8,7 +8,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import pyarrow as pa
 from pyspark.sql import DataFrame, SparkSession
@@ -19,18 +19,18 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.client.following import changed_ids
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.pipeline.building.fragments import REFUSED_SCHEMA
-from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
-from pubsub_cluster.pipeline.rules import sources
+from pubsub_cluster.pipeline.reading import sources
+from pubsub_cluster.pipeline.reading.files import RuleFiles
+from pubsub_cluster.pipeline.reading.rows import ROW_SCHEMA, Row, Rules, with_ids
+from pubsub_cluster.pipeline.reading.sources import Followed
+from pubsub_cluster.pipeline.reading.tables import standard_rows
 from pubsub_cluster.pipeline.rules.compiled import CompiledRules
-from pubsub_cluster.pipeline.rules.sources import Followed
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 
 DRIVER_ROWS_MAX = 2_000
 """The driver compiles this many rules in the time that the jobs to compare or build them would take."""
 EMPTY_FOR_S = 1.0
 """A source must stay empty for so long. A program that replaces all rules may first remove them."""
-Row: TypeAlias = dict[str, Any]
 
 
 class Form(NamedTuple):
@@ -92,20 +92,11 @@ def _of_cluster(cluster: RunningCluster, client: Client, known: str) -> Reading 
     ids, cursor = changed_ids(client, cursor if digest == form.digest else None)
     version = f"{form.digest} {cursor}"
     if ids is None:
-        rows = _distinct(sources.listed_rows(client))
+        rows = sources.listed_rows(client)
         return Reading(version, form, rows, compiled=partial(CompiledRules, cluster, client))
     return (
         None if version == known else Reading(version, form, sources.described_rows(client, iter(ids)), False)
     )
-
-
-def _distinct(rows: Iterable[Row]) -> Iterator[Row]:
-    """A rule that is removed and added meanwhile is listed twice. The next changes have it again."""
-    seen = set[str]()
-    for row in rows:
-        if row["id"] not in seen:
-            seen.add(row["id"])
-            yield row
 
 
 def _of_rules(rules: Rules, version: str) -> Reading:
@@ -116,27 +107,25 @@ def _of_rules(rules: Rules, version: str) -> Reading:
                 f"the rule file {bad.place} cannot be read: {str(bad.error).rstrip('.')}",
                 remedy="Repair or remove it.",
             )
-    form = Form(any("handle" in row for row in rules.rows), rules.schema, rules.limits)
+    form = Form(rules.has_handles, rules.schema, rules.limits)
     # A record that is no rule has its number in place of an expression.
     rows = [row if row.get("id") is not None else row | {"id": row["expr"]} for row in rules.rows]
     return Reading(version, form, rows, notes=rules.notes)
 
 
 def _of_table(table: DataFrame, version: str, stack: contextlib.ExitStack) -> Reading:
-    frame, has_handles = sources.standard_frame(table)
+    frame, form = standard_rows(table), Form("handle" in table.columns)
     head = frame.limit(DRIVER_ROWS_MAX + 1).toArrow()
     if len(head) <= DRIVER_ROWS_MAX:
-        return Reading(version, Form(has_handles), sources.with_ids(head.to_pylist()))
+        return Reading(version, form, with_ids(head.to_pylist()))
     # Spark's cache knows a table by its path, and would give another stream outdated rows.
     frame = frame.where(F.lit(uuid.uuid4().hex) != "")
     stack.callback(frame.persist().unpersist)  # all steps must see one state of the table
     [(count, id_count)] = frame.agg(F.count(F.lit(1)), F.count("id")).collect()
     if not count:
-        return Reading(version, Form(has_handles), [])
-    return Reading(
-        version, Form(has_handles), frame if id_count == count else frame.mapInArrow(_with_ids, frame.schema)
-    )
+        return Reading(version, form, [])
+    return Reading(version, form, frame if id_count == count else frame.mapInArrow(_with_ids, frame.schema))
 
 
 def _with_ids(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    return (pa.RecordBatch.from_pylist(sources.with_ids(one.to_pylist()), REFUSED_SCHEMA) for one in batches)
+    return (pa.RecordBatch.from_pylist(with_ids(one.to_pylist()), ROW_SCHEMA) for one in batches)

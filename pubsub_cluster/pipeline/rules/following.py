@@ -21,18 +21,13 @@ from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.layers import LAYERS_MAX, Layers, layers_of
-from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
+from pubsub_cluster.pipeline.reading.files import RuleFiles
+from pubsub_cluster.pipeline.reading.rows import Rules
+from pubsub_cluster.pipeline.reading.sources import Followed, RuleSource, RuleTable, is_layout, source_of
 from pubsub_cluster.pipeline.rules.changes import Form, reading
 from pubsub_cluster.pipeline.rules.generations import VERSION_FACT, Contents, Generations
 from pubsub_cluster.pipeline.rules.layer_store import LayerStore, new_name
 from pubsub_cluster.pipeline.rules.merging import Merges
-from pubsub_cluster.pipeline.rules.sources import (
-    Followed,
-    RuleSource,
-    RuleTable,
-    is_layout,
-    source_of,
-)
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.failures import job_errors, root_cause
 from pubsub_cluster.pipeline.spark.features import is_connect

@@ -22,14 +22,20 @@ import pyarrow.parquet as pq
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
-from pubsub_cluster.pipeline.building.fragments import COLUMNS, REFUSED_SCHEMA, REMOVED_CODE
 from pubsub_cluster.pipeline.building.job import LayerOptions, build_on_driver, build_on_executors
-from pubsub_cluster.pipeline.building.subscription_rows import SPARK_TYPES
-from pubsub_cluster.pipeline.io.rule_columns import marked_as_own
 from pubsub_cluster.pipeline.layers import LAYER_FACT
-from pubsub_cluster.pipeline.rule_files import Rules, rows_of_changes
+from pubsub_cluster.pipeline.reading.columns import marked_as_own
+from pubsub_cluster.pipeline.reading.rows import (
+    COLUMNS,
+    REMOVED_CODE,
+    ROW_SCHEMA,
+    Row,
+    Rules,
+    rows_of_changes,
+)
+from pubsub_cluster.pipeline.reading.tables import spark_schema
 from pubsub_cluster.pipeline.rules import changes
-from pubsub_cluster.pipeline.rules.changes import Form, Reading, Row
+from pubsub_cluster.pipeline.rules.changes import Form, Reading
 from pubsub_cluster.pipeline.rules.compiled import CompiledRules, NotSharedError
 from pubsub_cluster.pipeline.rules.copying import copy_rules
 from pubsub_cluster.pipeline.storage.files import (
@@ -47,7 +53,6 @@ OPEN_ROWS_MAX = 500
 COPIED_ROWS_MIN = 2_000
 """The rules of a smaller cluster are compiled in a second, which also gives their warnings."""
 _GROUP_ROWS = 20_000
-_TYPES = ", ".join(f"{name} {SPARK_TYPES[kind]}" for name, kind in COLUMNS.items())
 log = logging.getLogger("pubsub_cluster.pipeline")
 
 
@@ -139,7 +144,7 @@ class LayerStore:
             return list(pq.read_table(local, partitioning=None).to_pylist())
 
     def _frame(self, layer: Layer) -> DataFrame:
-        return read_own(self.spark, _TYPES, self.folder / layer.name / ROWS_DIR)
+        return read_own(self.spark, spark_schema(COLUMNS), self.folder / layer.name / ROWS_DIR)
 
     def _write(self, name: str, rows: Iterable[Row] | DataFrame) -> Layer:
         target, size = self.folder / name / ROWS_DIR, 0
@@ -185,13 +190,13 @@ def _writing_rows(target: Location) -> Iterator[Callable[[list[Row]], None]]:
     def add(rows: list[Row], count_min: int = _GROUP_ROWS) -> None:
         waiting.extend(rows)
         if len(waiting) >= count_min:  # a cluster's pages may be short, and each write is a row group
-            writer.write_batch(pa.RecordBatch.from_pylist(waiting, REFUSED_SCHEMA))
+            writer.write_batch(pa.RecordBatch.from_pylist(waiting, ROW_SCHEMA))
             waiting.clear()
 
     with (
         writing_into(target) as local,
         (local / "part-0.parquet").open("wb") as file,
-        pq.ParquetWriter(file, REFUSED_SCHEMA) as writer,
+        pq.ParquetWriter(file, ROW_SCHEMA) as writer,
     ):
         yield add
         add([], count_min=1)

@@ -21,8 +21,8 @@ from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.user_warnings import PubSubWarning, SubscriptionWarning, warn
 from pubsub_cluster.pipeline.building.job import build_on_driver
-from pubsub_cluster.pipeline.rule_files import Rules
-from pubsub_cluster.pipeline.rules.sources import RuleSource, is_layout, read_rules, source_of, version_of
+from pubsub_cluster.pipeline.reading.rows import Rules
+from pubsub_cluster.pipeline.reading.sources import RuleSource, is_layout, read_rules, source_of, version_of
 from pubsub_cluster.pipeline.storage.cache import HOLD_FILE
 from pubsub_cluster.pipeline.storage.layouts import open_layout
 from pubsub_cluster.storage.layout_folder import LayoutGeneration

@@ -26,11 +26,11 @@ from pubsub_cluster.language.subscription import ExpressionReader, decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.pipeline.building.declared_columns import column_linter
-from pubsub_cluster.pipeline.building.fragments import expression_bytes
 from pubsub_cluster.pipeline.directory import NO_ROW, REMOVED, map_directory, name_of
 from pubsub_cluster.pipeline.layers import ADDED_FACT, LAYER_FACT, Layers, is_absent
 from pubsub_cluster.pipeline.matching.column_types import ColumnTypes
-from pubsub_cluster.pipeline.rule_files import Rules, rows_of_changes
+from pubsub_cluster.pipeline.reading.cells import expression_bytes
+from pubsub_cluster.pipeline.reading.rows import Rules, rows_of_changes
 from pubsub_cluster.pipeline.rules.opening import PRIVATE_FACT, build_private
 from pubsub_cluster.pipeline.rules.problems import InvalidRule, refused_rows
 from pubsub_cluster.pipeline.storage.layouts import release, stored_changes

@@ -10,8 +10,10 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.pipeline.io.records import FIELD_COLUMNS, with_standard_names
+from pubsub_cluster.pipeline.io.positions import data_columns
+from pubsub_cluster.pipeline.reading.rows import FIELDS
 
+_FIELD_COLUMNS = frozenset({*FIELDS, "dialect", "handle"})
 _OWN_COLUMNS, _OWN_MARK = ("file", "error", "code"), "pubsub_cluster"
 _NESTED = T.StructType | T.ArrayType | T.MapType
 _LOOKALIKES = {
@@ -23,14 +25,21 @@ _LOOKALIKES = {
 }
 
 
+def with_standard_names(table: DataFrame) -> DataFrame:
+    """Rename columns such as ``VALID_UNTIL`` to lower case, since names in Spark and SQL ignore case."""
+    missing = _FIELD_COLUMNS - set(table.columns)
+    names = [name.lower() if name.lower() in missing else name for name in table.columns]
+    return table if names == table.columns else table.toDF(*names)
+
+
 def marked_as_own(rows: DataFrame) -> DataFrame:
     """Mark ``file``, ``error`` and ``code`` as a reader's. A user's columns of these names are ignored."""
     own = [name for name in _OWN_COLUMNS if name in rows.columns]
     return rows.withColumns({name: F.col(name).alias(name, metadata={_OWN_MARK: True}) for name in own})
 
 
-def read_columns(table: DataFrame) -> DataFrame:
-    """Select the fields of a subscription, and the columns that are `marked_as_own`.
+def read_columns(table: DataFrame, *kept: str) -> DataFrame:
+    """Select the fields of a subscription, the columns that are `marked_as_own`, and those to be `kept`.
 
     Raises
     ------
@@ -39,8 +48,8 @@ def read_columns(table: DataFrame) -> DataFrame:
     """
     table = with_standard_names(table)
     if "expr" not in table.columns:
-        raise missing_columns(["expr"], table.columns)
-    fields = [one for one in table.schema if one.name in FIELD_COLUMNS or _OWN_MARK in one.metadata]
+        raise missing_columns(["expr"], data_columns(table))
+    fields = [one for one in table.schema if one.name in _FIELD_COLUMNS or _OWN_MARK in one.metadata]
     for field in fields:
         name, kind = field.name, field.dataType
         if name == "handle" and not isinstance(kind, T.NumericType | T.NullType):
@@ -55,7 +64,7 @@ def read_columns(table: DataFrame) -> DataFrame:
                 seen=kind.simpleString(),
                 remedy="Convert a rule in JSON form with `to_json`. If it means something else, rename it.",
             )
-    return table.select([one.name for one in fields])
+    return table.select(*(one.name for one in fields), *kept)
 
 
 def missing_columns(names: Sequence[str], columns: Sequence[str], alternative: str = "") -> CallerError:

@@ -24,32 +24,17 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.embedded.engine import PRIVATE_ROWS_MAX, Engine
 from pubsub_cluster.language.record import standard_item
-from pubsub_cluster.pipeline.building.fragments import REMOVED_CODE
-from pubsub_cluster.pipeline.building.job import standard_rows
-from pubsub_cluster.pipeline.building.subscription_rows import (
-    DIGEST_BYTES,
-    parquet_table,
-    reading_errors,
-    row_of_line,
-    rows_of_files,
-    with_dialect,
-)
 from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.io.records import with_standard_names
-from pubsub_cluster.pipeline.io.rule_columns import read_columns
-from pubsub_cluster.pipeline.rule_files import (
-    RuleFiles,
-    Rules,
-    is_backup,
-    is_parquet_table,
-    read_backup,
-    read_files,
-    saved_rules,
-)
+from pubsub_cluster.pipeline.reading.columns import read_columns, with_standard_names
+from pubsub_cluster.pipeline.reading.files import RuleFiles, read_as_applied, saved_rules
+from pubsub_cluster.pipeline.reading.frames import read_table
+from pubsub_cluster.pipeline.reading.kinds import Kind, kind_of
+from pubsub_cluster.pipeline.reading.rows import REMOVED_CODE, Row, Rules, row_of_line, with_ids
+from pubsub_cluster.pipeline.reading.tables import standard_rows, with_dialect, with_owners
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.failures import job_errors
-from pubsub_cluster.pipeline.spark.features import is_connect, require_connector
-from pubsub_cluster.pipeline.storage.files import local_copy, locate, names_in
+from pubsub_cluster.pipeline.spark.features import is_connect
+from pubsub_cluster.pipeline.storage.files import locate, names_in
 from pubsub_cluster.pipeline.storage.remote import escape_glob
 from pubsub_cluster.storage.layout_folder import CURRENT_FILE, LayoutGeneration, generation_numbers
 
@@ -125,7 +110,7 @@ def read_rules(source: Followed, spark: SparkSession | None) -> Rules:
         rules = _frame_rules(table)
     else:
         assert isinstance(source, RuleFiles)
-        rules = _file_rules(source, spark)
+        rules = read_as_applied(source, spark).rules()
     if not rules.rows:
         check_empty(source, spark)
         return rules._replace(notes=rules.notes or (f"no rules were found in {name_of(source)}",))
@@ -155,14 +140,6 @@ def _check_written(names: list[str], path: str) -> None:
     is_staging = any(name.startswith("__magic") for name in names) and "_SUCCESS" not in names
     if is_staging or "_temporary" in names:
         raise StoreError("a job is writing the rules", seen=path, remedy="Try again when it has finished.")
-
-
-def _file_rules(source: RuleFiles, spark: SparkSession | None) -> Rules:
-    with local_copy(locate(source.path, spark)) as local:
-        if is_backup(local):
-            return read_backup(local)
-        found = read_files(local, source)
-    return Rules(rows_of_files(found), notes=tuple(map(str, found.notes)), bad=tuple(found.bad))
 
 
 def version_of(source: RuleFiles | RuleTable | Rules, spark: SparkSession | None) -> str:
@@ -206,19 +183,11 @@ def table_of(source: RuleFiles | RuleTable, spark: SparkSession | None) -> DataF
         spark = _required(spark)
         spark.catalog.refreshTable(source.name)
         return with_standard_names(spark.table(source.name))
-    path, place = str(source.path), locate(source.path, spark)
-    _check_written(names := names_in(place), path)
-    if "_delta_log" in names:
-        require_connector(_required(spark), "delta", "the delta-spark package for Spark {version}")
-        table = with_standard_names(_required(spark).read.load(path, "delta"))
-    elif is_parquet_table(place):
-        with reading_errors(path):
-            table = parquet_table(_required(spark), path)
-    else:
+    path = str(source.path)
+    _check_written(names_in(locate(source.path, spark)), path)
+    if (kind := kind_of(path, spark, as_applied=True)) is Kind.APPLIED:
         return None
-    if source.owner_from_id and "id" in table.columns:
-        owners = [F.col(name).cast("string") for name in ("owner", "id") if name in table.columns]
-        table = table.withColumn("owner", F.coalesce(*owners))
+    table = with_owners(read_table(_required(spark), path, kind), None, source.owner_from_id)
     return table if source.dialect is None else with_dialect(table, source.dialect)
 
 
@@ -233,35 +202,14 @@ def _frame_rules(table: DataFrame) -> Rules:
         raise CallerError(
             "the rules are a streaming DataFrame", remedy="Give `match_stream` a path or a RuleTable."
         )
-    frame, has_handles = standard_frame(table)
+    columns = with_standard_names(table).columns
     with job_errors():
-        rows = with_ids((collected := frame.toArrow()).to_pylist())
-    for row in () if has_handles else rows:
+        rows = with_ids((collected := standard_rows(table).toArrow()).to_pylist())
+    for row in () if "handle" in columns else rows:
         del row["handle"]
-    null_count = collected["id"].null_count * ("id" in with_standard_names(table).columns)
+    null_count = collected["id"].null_count * ("id" in columns)
     note = f"{null_count:,} rule(s) have a null `id`, so their ids in the result are digests of their rows."
     return Rules(rows, notes=(note,) * bool(null_count))
-
-
-def standard_frame(table: DataFrame) -> tuple[DataFrame, bool]:
-    """Return the `standard_rows` of a table that may lack ids, and whether it has handles."""
-    table = read_columns(table)
-    if "id" not in table.columns:
-        table = table.withColumn("id", F.lit(None).cast("string"))
-    with job_errors():
-        return standard_rows(table), "handle" in table.columns
-
-
-def with_ids(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Fill in the missing ids. A table has no order, so only the content gives a stable one."""
-    for row in rows:
-        if row["id"] is None:
-            # Earlier releases had no such columns, and their ids must stay.
-            content = {
-                name: cell for name, cell in row.items() if cell or name not in ("clear_when", "queue")
-            }
-            row["id"] = hashlib.blake2b(msgspec.json.encode(content), digest_size=DIGEST_BYTES).hexdigest()
-    return rows
 
 
 def _engine_rules(engine: Engine) -> Rules:
@@ -279,9 +227,9 @@ def _list_rules(items: Sequence[Any]) -> Rules:
     return rules._replace(rows=rules.rows + refused)
 
 
-def _refused_item(item: Mapping[str, Any], error: PubSubError) -> dict[str, Any]:
+def _refused_item(item: Mapping[str, Any], error: PubSubError) -> Row:
     """Return the row of an invalid item. One without an id is known by its expression."""
-    row: dict[str, Any] = {}
+    row: Row = {}
     with suppress(CallerError, KeyError, TypeError):  # the events' columns may yet make such a rule valid
         row = row_of_line(msgspec.json.encode(standard_item(item)))
     name = item.get("expr") if item.get("id") is None else item["id"]
@@ -291,10 +239,7 @@ def _refused_item(item: Mapping[str, Any], error: PubSubError) -> dict[str, Any]
 
 def _cluster_rules(cluster: RunningCluster) -> Rules:
     with cluster.client() as client:
-        rows = {
-            row["id"]: row for row in listed_rows(client)
-        }  # one that is removed and added is listed twice
-        return Rules(list(rows.values()), client.schema_show(), limits_of(client))
+        return Rules(list(listed_rows(client)), client.schema_show(), limits_of(client))
 
 
 def limits_of(client: Client) -> Limits:
@@ -302,13 +247,16 @@ def limits_of(client: Client) -> Limits:
     return Limits(**client.hello()["limits"])
 
 
-def listed_rows(client: Client) -> Iterator[dict[str, Any]]:
+def listed_rows(client: Client) -> Iterator[Row]:
     """Yield a cluster's rules. It may never stop changing, but each that exists throughout is among them."""
-    rows = described_rows(client, (one.id for one in client.subscriptions()))
-    return (row for row in rows if row.get("code") != REMOVED_CODE)
+    seen = set[str]()  # one that is removed and added meanwhile is listed twice, and is a change for a stream
+    for row in described_rows(client, (one.id for one in client.subscriptions())):
+        if row.get("code") != REMOVED_CODE and row["id"] not in seen:
+            seen.add(row["id"])
+            yield row
 
 
-def described_rows(client: Client, ids: Iterator[str]) -> Iterator[dict[str, Any]]:
+def described_rows(client: Client, ids: Iterator[str]) -> Iterator[Row]:
     """Yield the present row of each id, which may say that it is removed."""
     while page := list(itertools.islice(ids, 1_000)):
         for name, found in zip(page, client.describe_many(page, expressions=True), strict=True):
