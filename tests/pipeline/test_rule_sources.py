@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Cluster, Engine
+from pubsub_cluster import Cluster, Engine, SubscriptionWarning
 from pubsub_cluster.base.errors import CallerError, ClusterError, StoreError
 from pubsub_cluster.language.schema import Schema
 
@@ -79,6 +79,22 @@ def test_every_source_matches_like_an_engine(spark: SparkSession, tmp_path: Path
     assert open_rules(engine, spark).schema.to_json() == SCHEMA.to_json()
     assert open_rules(rules, spark) is open_rules(list(rules), spark)
     assert open_rules([], spark).subscriptions == 0
+
+
+def test_a_mapping_names_its_conditions() -> None:
+    conditions = {"text": "a > 1", "json": {"attr": "a", "op": "=", "value": 1}}
+    listed = [{"id": name, "expr": condition} for name, condition in conditions.items()]
+    assert open_rules(conditions, None) is open_rules(listed, None)
+    assert open_rules(conditions, None).subscriptions == 2
+    assert open_rules({}, None) is open_rules([], None)
+    with pytest.raises(CallerError, match="Put it in a list"):
+        open_rules({"id": "big", "expr": "a > 1"}, None)
+
+
+def test_a_mistake_in_a_mapping_is_reported_once() -> None:
+    with pytest.warns(SubscriptionWarning) as told:
+        open_rules({"never": "once > 2 AND once < 1"}, None)
+    assert len(told) == 1
 
 
 def test_no_column_of_a_rule_table_is_lost(spark: SparkSession, tmp_path: Path) -> None:

@@ -58,6 +58,7 @@ RuleSource: TypeAlias = (
     | RuleTable
     | RunningCluster
     | Sequence[Any]
+    | Mapping[str, Any]
 )
 
 
@@ -78,7 +79,7 @@ def is_frame(rules: object) -> TypeGuard[DataFrame]:
 
 
 def source_of(rules: RuleSource) -> Followed:
-    """Return the source of anything but a layout; a DataFrame, a list or an engine is read now."""
+    """Return the source of anything but a layout; one that is in memory or a DataFrame is read now."""
     if isinstance(rules, str | Path):
         rules = RuleFiles(rules)
     if isinstance(rules, RuleFiles):
@@ -87,13 +88,20 @@ def source_of(rules: RuleSource) -> Followed:
         return rules
     if is_frame(rules):
         return _frame_rules(rules)
+    if isinstance(rules, Mapping):
+        if "expr" in rules:
+            raise CallerError(
+                "the rules are a single rule, not a mapping of names to conditions",
+                remedy='Put it in a list: [{"id": ..., "expr": ...}].',
+            )
+        rules = [{"id": name, "expr": condition} for name, condition in rules.items()]
     if isinstance(rules, list | tuple):
         return _list_rules(rules)
     if not isinstance(rules, Engine):
         raise CallerError(
             "this is not a source of rules",
             seen=type(rules).__name__,
-            limit="a path, a Spark DataFrame, a list, an Engine, a RuleTable or a RunningCluster",
+            limit="a path, a Spark DataFrame, a list, a mapping, an Engine, a RuleTable or a RunningCluster",
         )
     return _engine_rules(rules)
 

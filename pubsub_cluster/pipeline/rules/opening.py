@@ -13,6 +13,7 @@ import os
 import tempfile
 import threading
 import uuid
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -52,7 +53,7 @@ def open_rules(rules: RuleSource, spark: SparkSession | None, warns: bool = True
     with _lock:
         if content not in _built or not all(map(Path.exists, _built[content].paths)):
             _built[content], findings = build_private(found, {PRIVATE_FACT: True})
-            has_warned = isinstance(rules, list | tuple)  # their engine has
+            has_warned = isinstance(rules, list | tuple | Mapping)  # their engine has
             for text in findings if warns and not has_warned else ():
                 warn(text, SubscriptionWarning)
         return _built[content]
