@@ -28,6 +28,7 @@ from pubsub_cluster.storage.layout_folder import map_changes, map_part
 from tests.support.strategies import cases
 
 pa = pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
+pq = pytest.importorskip("pyarrow.parquet")
 from pubsub_cluster.pipeline.building import fragments as of_fragments  # noqa: E402
 from pubsub_cluster.pipeline.building.fragments import FragmentWriter, WrittenFile, handles_of, map_fragment  # noqa: E402
 from pubsub_cluster.pipeline.building.parts import (  # noqa: E402
@@ -38,7 +39,6 @@ from pubsub_cluster.pipeline.building.parts import (  # noqa: E402
     pick_events,
     place,
     read_sample,
-    write_sample,
 )
 from pubsub_cluster.pipeline.reading.rows import COLUMNS  # noqa: E402
 from tests.support.layout_answers import answers  # noqa: E402
@@ -48,8 +48,6 @@ from tests.support.scale import scaled  # noqa: E402
 
 def refused_in(folder: Path, written: Sequence[WrittenFile]) -> dict[str, str]:
     """Return codes by id."""
-    import pyarrow.parquet as pq
-
     found: dict[str, str] = {}
     for one in written:
         if one.kind == "refused":
@@ -276,8 +274,8 @@ def test_event_sample_is_random_and_can_be_reread(tmp_path: Path) -> None:
     values = picked["a"].to_pylist()
     assert len(set(values)) == 100 and 1_500 < np.mean(values) < 3_500
     assert pick_events([], 1) is None
-    write_sample(tmp_path / "one", picked)
-    write_sample(tmp_path / "other", pa.table({"b": ["x", None]}))
+    pq.write_table(picked, tmp_path / "one")
+    pq.write_table(pa.table({"b": ["x", None]}), tmp_path / "other")
     sample = read_sample([tmp_path / "one", tmp_path / "other"], EMPTY_SCHEMA)
     assert sample is not None and sample.event_count == 102
     assert list(sample.texts("b").times) == [b"x"]

@@ -6,9 +6,13 @@ and last ``current.json``; until then readers do not know of them.
 
 from __future__ import annotations
 
+import dataclasses
+import uuid
 from pathlib import Path
+from typing import Any
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.pipeline.storage.files import Location, create, names_in, remove, store_json
 from pubsub_cluster.storage import layout_folder
 from pubsub_cluster.storage.layout_folder import LayoutGeneration, generation_name, generation_numbers
@@ -30,6 +34,22 @@ def begin(root: Location) -> tuple[int, Location]:
             remedy="Choose a writable folder, and run one build at a time.",
         ) from error
     return number, root / generation_name(number)
+
+
+def facts_of(count: int, next_handle: int, limits: Limits, layouts: list[dict[str, Any]]) -> dict[str, Any]:
+    """Return the manifest's facts for `count` valid rules, indexed without events; builds override some."""
+    facts = {
+        "build": uuid.uuid4().hex,
+        "version": count,
+        "next_handle": next_handle,
+        "refused": {},
+        "parts_by": "ranges of ids",
+        "layouts": layouts,
+        "sampled_events": 0,
+        "untuned": True,  # workers may fit the layout to their events
+    }
+    # A keyed stream compiles each `clear_when` again, and needs the limits for that.
+    return facts if limits == DEFAULT_LIMITS else facts | {"limits": dataclasses.asdict(limits)}
 
 
 def publish(root: Location, made: LayoutGeneration) -> None:

@@ -13,9 +13,7 @@ them. Handles therefore do not depend on partitioning. Each part covers a range 
 
 from __future__ import annotations
 
-import dataclasses
 import math
-import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -36,12 +34,9 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.building import generations, tasks
-from pubsub_cluster.pipeline.building.fragments import FragmentWriter, WrittenFile
+from pubsub_cluster.pipeline.building.fragments import WrittenFile
 from pubsub_cluster.pipeline.building.generations import WORK_DIR
-from pubsub_cluster.pipeline.building.parts import (
-    PlacedFragment,
-    place,
-)
+from pubsub_cluster.pipeline.building.parts import PlacedFragment, place
 from pubsub_cluster.pipeline.building.workspace import (
     RemoteWorkspace,
     Report,
@@ -200,7 +195,7 @@ def build_on_executors(
         is_delta, task_count_max, is_stored = layer or LayerOptions()
         work = partial(
             tasks.write_fragments,
-            schema=schema.to_json(),
+            schema=schema,
             limits=limits,
             has_handles=has_handles,
             is_delta=is_delta,
@@ -209,12 +204,7 @@ def build_on_executors(
         )
         with _sorted_by_id(rows, parts, part_bytes, task_count_max) as by_id:
             written = workspace.map_partitions(by_id, work)
-        refused = [one for one in written if one["kind"] == REFUSED_DIR]
-        fragments = [
-            WrittenFile(*map(one.__getitem__, WrittenFile._fields))
-            for one in written
-            if one["kind"] != REFUSED_DIR
-        ]
+        fragments, refused = _by_kind(written)
         size_bytes = sum(fragment.size_bytes for fragment in fragments)
         placed = place(fragments, parts or part_count_for(spark, size_bytes, part_bytes))
         version = sum(fragment.rows for fragment in fragments)
@@ -225,20 +215,14 @@ def build_on_executors(
             raise _not_activated(folder, refused_counts, version)
         tell("building layouts")
         samples = [one["file"] for one in sampled]
-        inputs = tasks.LayoutInputs(version, schema.to_json(), samples, frequencies, constants, max_bytes)
+        inputs = tasks.LayoutInputs(version, schema, samples, frequencies, constants, max_bytes)
         reported = workspace.run_tasks(_tasks(placed, inputs))
         tell("publishing")
         workspace.collect(reported)
-        handles = [one.next_handle for one in fragments] if has_handles else [version + 1]
-        facts: dict[str, Any] = {"version": version, "next_handle": max(handles, default=1)}
-        facts["refused"] = refused_counts
-        facts |= limits_fact(limits)
-        if layer is not None:
-            facts[LAYER_FACT] = True
+        facts: dict[str, Any] = {"refused": refused_counts} | ({} if layer is None else {LAYER_FACT: True})
         facts["untuned"] = events is None and statistics is None and max_bytes is None
-        origin = None if isinstance(target, Path) else str(target)
-        begun = LayoutGeneration(folder, number, schema, (), facts, origin=origin)
-        made = _finish_generation(begun, reported, len(placed))
+        begun = LayoutGeneration(folder, number, schema, (), facts)
+        made = _finish_generation(begun, target, limits, _next_handle(fragments, has_handles), reported)
     # Not undone on an error: a write that reports a failure may yet have activated the generation.
     generations.publish(target.parent, made)
     for summary in _warning_summaries(fragments):
@@ -260,30 +244,28 @@ def build_on_driver(
     is_stored: bool = False,
 ) -> tuple[LayoutGeneration, list[str]]:
     """Like `build`, in this process and as one part; also return the warnings. No invalid rule fails it."""
-    has_handles = rules.has_handles
     rows = sorted(rules.rows, key=lambda row: row.get("id") or "")
     number, target = generations.begin(root)
     with _undone_on_error(target), writing_into(target) as folder:
         work = folder / WORK_DIR
         work.mkdir()
-        writer = FragmentWriter(
-            work, rules.schema, rules.limits, has_handles, is_delta=is_delta, is_stored=is_stored
+        written = tasks.write_fragments(
+            work,
+            iter([pa.RecordBatch.from_pylist(rows, ROW_SCHEMA)]),
+            schema=rules.schema,
+            limits=rules.limits,
+            has_handles=rules.has_handles,
+            is_delta=is_delta,
+            is_stored=is_stored,
         )
-        fragments = [*writer.add(pa.RecordBatch.from_pylist(rows, ROW_SCHEMA)), *writer.finish()]
-        refused = fragments.pop() if fragments and fragments[-1].kind == REFUSED_DIR else None
-        count, codes = (
-            sum(one.rows for one in fragments),
-            _keep_refused(folder, [refused._asdict()] if refused else []),
-        )
-        inputs = tasks.LayoutInputs(count, rules.schema.to_json(), [], None, None, None)
+        fragments, refused = _by_kind(list(written))
+        inputs = tasks.LayoutInputs(sum(one.rows for one in fragments), rules.schema)
         reported = [report for task in _tasks(place(fragments, 1), inputs) for report in task.run(work)]
-        next_handle = max((one.next_handle for one in fragments), default=1) if has_handles else count + 1
-        facts = {"version": count, "next_handle": next_handle, "refused": codes, **(facts or {})}
-        facts |= limits_fact(rules.limits)
-        facts["untuned"] = True  # workers may fit the layout to their events
-        origin = None if isinstance(target, Path) else str(target)
-        begun = LayoutGeneration(folder, number, rules.schema, (), facts, origin=origin)
-        made = _finish_generation(begun, reported, 1)
+        facts = {"refused": _keep_refused(folder, refused), **(facts or {})}
+        begun = LayoutGeneration(folder, number, rules.schema, (), facts)
+        made = _finish_generation(
+            begun, target, rules.limits, _next_handle(fragments, rules.has_handles), reported
+        )
         remove(work)
     remove(target / WORK_DIR)
     generations.publish(root, made)
@@ -308,9 +290,17 @@ def _sorted_by_id(
         rows.unpersist()
 
 
-def limits_fact(limits: Limits) -> dict[str, Any]:
-    """Return the manifest's entry for other limits: a keyed stream compiles each `clear_when` again."""
-    return {} if limits == DEFAULT_LIMITS else {"limits": dataclasses.asdict(limits)}
+def _by_kind(written: Sequence[Report]) -> tuple[list[WrittenFile], list[Report]]:
+    """Return the fragments, and the reports of the files with refused rows."""
+    files = (WrittenFile(*map(one.__getitem__, WrittenFile._fields)) for one in written)
+    refused = [one for one in written if one["kind"] == REFUSED_DIR]
+    return [file for file in files if file.kind != REFUSED_DIR], refused
+
+
+def _next_handle(fragments: Sequence[WrittenFile], has_handles: bool) -> int:
+    if has_handles:
+        return max((one.next_handle for one in fragments), default=1)
+    return sum(one.rows for one in fragments) + 1
 
 
 def _not_activated(folder: Path, refused: dict[str, int], valid_count: int) -> CallerError:
@@ -385,20 +375,20 @@ def _read_statistics(file: Location) -> bytes:
         return to_bytes(read_frequencies(local).frequencies)
 
 
-def _finish_generation(begun: LayoutGeneration, reported: list[Report], part_count: int) -> LayoutGeneration:
+def _finish_generation(
+    begun: LayoutGeneration, target: Location, limits: Limits, next_handle: int, reported: list[Report]
+) -> LayoutGeneration:
     """Move the second stage's files to their final names and return the complete generation."""
-    of_parts, of_changes = reported[:part_count], reported[part_count:]
-    facts = {
-        "build": uuid.uuid4().hex,
-        "parts_by": "ranges of ids",
-        "sampled_events": of_parts[0]["sampled_events"],
-        "layouts": [one["summary"] for one in of_parts],
-    }
-    return begun._replace(
-        parts=tuple(PartInfo(*one) for one in _put_in_place(begun.folder, "part", of_parts)),
-        facts={**begun.facts, **facts},
-        changes=tuple(ChangesInfo(*one) for one in _put_in_place(begun.folder, "changes", of_changes)),
+    of_parts = [one for one in reported if "summary" in one]
+    parts = tuple(PartInfo(*one) for one in _put_in_place(begun.folder, "part", of_parts))
+    changes = tuple(
+        ChangesInfo(*one) for one in _put_in_place(begun.folder, "changes", reported[len(parts) :])
     )
+    count = sum(one.subscriptions for one in changes)
+    facts = generations.facts_of(count, next_handle, limits, [one["summary"] for one in of_parts])
+    facts |= {"sampled_events": of_parts[0]["sampled_events"], **begun.facts}
+    origin = None if isinstance(target, Path) else str(target)
+    return begun._replace(parts=parts, facts=facts, changes=changes, origin=origin)
 
 
 def part_count_for(spark: SparkSession, size_bytes: int, part_bytes: int | None = None) -> int:
@@ -412,7 +402,8 @@ def _tasks(placed: Sequence[Sequence[PlacedFragment]], inputs: tasks.LayoutInput
     """Return the second stage's tasks: parts first, then changes."""
     parts = [
         Task(
-            partial(tasks.write_part, placed=part, inputs=inputs), [one.file for one in part] + inputs.samples
+            partial(tasks.write_part, placed=part, inputs=inputs),
+            [*(one.file for one in part), *inputs.samples],
         )
         for part in placed
     ]

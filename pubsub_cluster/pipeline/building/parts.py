@@ -185,11 +185,6 @@ def make_changes(work: Path, placed: PlacedFragment, path: Path) -> ChangesInfo:
     return write_changes(path, groups, handles, fragment.details)
 
 
-def write_sample(path: Path, events: pa.Table) -> None:
-    """Write sampled events for the layout tasks."""
-    pq.write_table(events, path)
-
-
 def read_sample(paths: Iterable[Path], schema: Schema) -> EventSample | None:
     """Return sampled events as statistics; None without any. Events that the schema refuses are left out."""
     tables = [pq.read_table(path) for path in paths]

@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pyarrow as pa
-from pyspark import TaskContext
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import types as T
 
@@ -23,6 +22,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
+from pubsub_cluster.pipeline.building.workspace import partition_id
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import has_scheme
@@ -120,8 +120,7 @@ def count_batches(
     batches: Iterator[pa.RecordBatch], read: BatchReader, schema: Schema, drop: Collection[str] = ()
 ) -> Iterator[pa.RecordBatch]:
     """Count the events of one task."""
-    context = TaskContext.get()
-    partition = f"partition {context.partitionId() if context else 0}"
+    partition = f"partition {partition_id()}"
     part, seen = _TaskCounter(schema), 0
     for payload, ids, file, first_row, *_ in read(_rebatch(batches), part.rejects):
         source, first_row = (partition, seen) if first_row is None else (str(file), first_row)

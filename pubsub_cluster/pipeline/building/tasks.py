@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pubsub_cluster.base.limits import Limits
+import pyarrow.parquet as pq
+
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.building import parts
 from pubsub_cluster.pipeline.building.fragments import FragmentWriter, WrittenFile
@@ -20,11 +21,11 @@ class LayoutInputs(NamedTuple):
     """What the layouts of all parts are built from. `frequencies`, if given, replaces the `samples` files."""
 
     version: int
-    schema: dict[str, Any]
-    samples: list[str]
-    frequencies: bytes | None
-    constants: CostConstants | None
-    max_bytes: int | None
+    schema: Schema
+    samples: Sequence[str] = ()
+    frequencies: bytes | None = None
+    constants: CostConstants | None = None
+    max_bytes: int | None = None
 
 
 def sample_events(folder: Path, batches: Batches) -> Iterator[Report]:
@@ -32,30 +33,13 @@ def sample_events(folder: Path, batches: Batches) -> Iterator[Report]:
     picked = parts.pick_events(batches, partition_id())
     if picked is not None:
         name = f"{uuid.uuid4().hex}.parquet"
-        parts.write_sample(folder / name, picked)
+        pq.write_table(picked, folder / name)
         yield {"file": name}
 
 
-def write_fragments(
-    folder: Path,
-    batches: Batches,
-    schema: dict[str, Any],
-    limits: Limits,
-    has_handles: bool,
-    is_delta: bool,
-    is_stored: bool,
-    columns: Sequence[str],
-) -> Iterator[Report]:
-    """Validate and pack a partition's subscriptions."""
-    writer = FragmentWriter(
-        folder,
-        Schema.from_json(schema),
-        limits,
-        has_handles,
-        is_delta=is_delta,
-        is_stored=is_stored,
-        columns=columns,
-    )
+def write_fragments(folder: Path, batches: Batches, **options: Any) -> Iterator[Report]:
+    """Validate and pack a partition's subscriptions; `options` are those of `FragmentWriter`."""
+    writer = FragmentWriter(folder, **options)
     for batch in batches:
         yield from map(WrittenFile._asdict, writer.add(batch))
     yield from map(WrittenFile._asdict, writer.finish())
@@ -66,7 +50,7 @@ def write_part(
 ) -> Iterator[Report]:
     """Merge fragments and index them."""
     sample = (
-        parts.read_sample([folder / name for name in inputs.samples], Schema.from_json(inputs.schema))
+        parts.read_sample([folder / name for name in inputs.samples], inputs.schema)
         if inputs.frequencies is None
         else from_bytes(inputs.frequencies)
     )

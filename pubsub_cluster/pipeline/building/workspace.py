@@ -25,6 +25,7 @@ from pyspark.sql import functions as F
 from pubsub_cluster.base.errors import PubSubError, StoreError, error_from_dict
 from pubsub_cluster.pipeline.storage.files import read_own, scratch_folder
 from pubsub_cluster.pipeline.storage.remote import RemotePath
+from pubsub_cluster.pipeline.storage.sharing import SHARE_REMEDY
 
 CHUNK_BYTES = 4 << 10
 """Bytes of a file per row. Spark sizes its batches by rows: 10,000 by default."""
@@ -161,7 +162,7 @@ def _visible(folder: Path) -> Path:
         raise StoreError(
             "an executor cannot see the layout folder",
             seen=str(folder),
-            remedy="Mount the folder at this path on every host, or give the output as a URI.",
+            remedy=SHARE_REMEDY,
         )
     return folder
 

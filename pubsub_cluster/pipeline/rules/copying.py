@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import uuid
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -15,7 +14,7 @@ from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.building import generations
 from pubsub_cluster.pipeline.building.fragments import FRAGMENT_ROWS, FRAGMENT_SIZE_BYTES
-from pubsub_cluster.pipeline.building.job import limits_fact, part_count_for
+from pubsub_cluster.pipeline.building.job import part_count_for
 from pubsub_cluster.pipeline.building.parts import index_part, merge
 from pubsub_cluster.pipeline.layers import LAYER_FACT
 from pubsub_cluster.pipeline.rules.changes import Form
@@ -62,18 +61,8 @@ def copy_rules(
             part, summary = index_part(packed, stored, folder / f"part-{at:05d}.packed", count)
             parts.append(part)
             summaries.append(summary)
-    facts = {
-        "version": count,
-        "next_handle": next_handle,
-        "refused": {},
-        LAYER_FACT: True,
-        "untuned": True,  # workers may fit the layout to their events
-        "build": uuid.uuid4().hex,
-        "parts_by": "ranges of handles",
-        "sampled_events": 0,
-        "layouts": summaries,
-        **limits_fact(form.limits),
-    }
+    facts = generations.facts_of(count, next_handle, form.limits, summaries)
+    facts |= {LAYER_FACT: True, "parts_by": "ranges of handles"}
     files = tuple(one.file for one in runs)
     generations.publish(root, LayoutGeneration(folder, number, form.schema, tuple(parts), facts, files))
     return count
