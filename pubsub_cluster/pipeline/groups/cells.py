@@ -7,10 +7,9 @@ additive, so partitioning does not affect them. This module does not depend on S
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
 
 from pubsub_cluster.base.arrays import I4, I8, U8
@@ -182,21 +181,8 @@ def cells_of(batch: pa.RecordBatch, grid: Grid) -> U8:
 
 
 def _bitmaps(batch: pa.RecordBatch | pa.Table, word_count: int) -> U8:
-    column: Any = batch.column("cells")
-    chunks: Sequence[pa.Array] = column.chunks if isinstance(column, pa.ChunkedArray) else [column]
-    found: list[npt.NDArray[np.uint64]] = [_words(chunk) for chunk in chunks]
-    words = np.concatenate(found) if found else np.zeros(0, np.uint64)
-    return words.reshape(-1, word_count) if word_count else np.zeros((len(column), 0), np.uint64)
-
-
-def _words(column: pa.Array) -> npt.NDArray[np.uint64]:
-    offset_type = np.int64 if pa.types.is_large_binary(column.type) else np.int32
-    _, offsets, data = column.buffers()
-    if not len(column) or data is None:
-        return np.zeros(0, np.uint64)
-    ends = np.frombuffer(offsets, offset_type)[column.offset : column.offset + len(column) + 1]
-    octets = np.frombuffer(data, np.uint8)[ends[0] : ends[-1]].tobytes()
-    return np.frombuffer(octets, "<u8").astype(np.uint64, copy=False)
+    words = np.frombuffer(bytearray().join(batch.column("cells").to_pylist()), "<u8")
+    return words.astype(np.uint64, copy=False).reshape(batch.num_rows, word_count)
 
 
 def _owner_batch(owners: Sequence[str], cells: U8) -> pa.RecordBatch:

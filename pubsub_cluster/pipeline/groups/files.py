@@ -12,7 +12,6 @@ To find an event's group, locate its cell with `tuner.multicast.grid.Grid.from_j
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import reduce
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -24,7 +23,7 @@ from pyspark.sql.types import NumericType
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.groups.job import GroupingResult
 from pubsub_cluster.pipeline.io.bad_files import plain_path
-from pubsub_cluster.pipeline.io.frames import read_frames
+from pubsub_cluster.pipeline.io.frames import read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import list_input
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.positions import column_named
@@ -81,9 +80,7 @@ def open_events(
         else:
             expected |= kinds
             usable.append(frame.select(*map(column_named, kinds)))
-    return reduce(lambda left, right: left.unionByName(right, allowMissingColumns=True), usable), sorted(
-        rejected
-    )
+    return union_of(usable), sorted(rejected)
 
 
 def write_groups(found: GroupingResult, output: str | Path, facts: dict[str, Any]) -> dict[str, Any]:

@@ -39,6 +39,7 @@ from pubsub_cluster.pipeline.groups.cells import (
     total_batches,
     totals_of,
 )
+from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.outputs import inputs_of, with_inputs
 from pubsub_cluster.pipeline.storage.layouts import open_layout, select_parts
 from pubsub_cluster.storage.layout_folder import LayoutGeneration
@@ -61,11 +62,6 @@ DRIVER_BYTES_MAX = 1 << 30
 """Limit on membership bitmaps at the driver: enough for 6,000 cells and 1.4 million owners."""
 
 OWNER_CELLS_TYPE = "owner string, cells binary"
-ProgressCallback = Callable[[str], None]
-
-
-def _ignore_progress(_: str) -> None:
-    pass
 
 
 class CellWeights(NamedTuple):
@@ -197,7 +193,7 @@ def find_groups(
     spacing: Spacing = "quantile",
     tasks: int | None = None,
     driver_bytes_max: int = DRIVER_BYTES_MAX,
-    tell: ProgressCallback = _ignore_progress,
+    tell: Callable[[str], None] = lambda _: None,
 ) -> GroupingResult:
     """Form groups of the owners of a built catalogue.
 
@@ -246,7 +242,7 @@ def group_owners(
     options: GroupOptions = GroupOptions(),  # noqa: B008
     *,
     driver_bytes_max: int = DRIVER_BYTES_MAX,
-    tell: ProgressCallback = _ignore_progress,
+    tell: Callable[[str], None] = lambda _: None,
 ) -> GroupingResult:
     """Form groups of owners by their interests.
 
@@ -330,11 +326,10 @@ def _picked(table: DataFrame, names: Sequence[str]) -> DataFrame:
     missing = [name for name in names if name not in table.columns]
     if missing:
         raise CallerError(f"there is no column {missing[0]!r}", seen=table.columns)
-    columns = [F.col("`" + name.replace("`", "``") + "`") for name in names]
-    kinds = [table.schema[name].dataType for name in names]
+    decimals = {field.name for field in table.schema if isinstance(field.dataType, T.DecimalType)}
     return table.select(
-        *(
-            column.cast("double").alias(name) if isinstance(kind, T.DecimalType) else column
-            for name, column, kind in zip(names, columns, kinds, strict=True)
-        )
+        [
+            column_named(name).cast("double").alias(name) if name in decimals else column_named(name)
+            for name in names
+        ]
     )
