@@ -26,9 +26,9 @@ from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.listing import literal
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, numbered, plain_file, with_positions
-from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.prepare.events import EVENTS_FOLDER, REJECTS_FOLDER, PreparedEvents
+from pubsub_cluster.pipeline.prepare.events import EVENTS_FOLDER, PreparedEvents
+from pubsub_cluster.pipeline.prepare.output import Output
 from pubsub_cluster.pipeline.prepare.tables import (
     CORRUPT,
     EVENT_ID,
@@ -126,7 +126,7 @@ def prepare_flights(
     output = absolute(output)
     check_output(output, output_kinds.EVENTS, [folder], spark)
     check_shared(output, spark)
-    events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
+    written = Output(spark, output, EVENTS_FOLDER, overwrite)
     names = sorted({name for _, name, _, _ in JOINS})
     on_stage("reading tables")
     with _readable(spark, folder, names, output) as files:
@@ -140,19 +140,16 @@ def prepare_flights(
         rejected = F.count_if(REJECTED).alias("rejected")
         counted = validated.observe(seen, F.count(F.lit(1)).alias("rows"), rejected)
         on_stage("joining and validating flights")
-        write_parquet(good_events(counted), events, "overwrite" if overwrite else "error")
+        written.write_valid(good_events(counted))
         counts = seen.get
         on_stage("writing rejects")
         reject_rows = rejects_of_files(spark, ())
         if counts["rejected"]:
             reject_rows = reject_rows.unionByName(numbered(rejected_values(validated), source))
-        write_parquet(reject_rows, rejects, "overwrite")
-    reasons = []
-    if counts["rejected"]:
-        reasons = spark.read.parquet(rejects).groupBy("reason").count().orderBy(F.desc("count")).collect()
+        reasons = written.write_rejects(reject_rows, "reason", counts["rejected"] > 0)
     return PreparedEvents(
-        events, rejects, 1 + len(names), counts["rows"], counts["rows"] - counts["rejected"],
-        counts["rejected"], {row["reason"]: row["count"] for row in reasons}, (), [], [],
+        written.valid, written.rejects, 1 + len(names), counts["rows"], counts["rows"] - counts["rejected"],
+        counts["rejected"], reasons, (), [], [],
     )  # fmt: skip
 
 

@@ -135,11 +135,11 @@ def test_yaml_and_json_documents_are_prepared_beside_lines(spark: SparkSession, 
 def test_enabled_in_a_table_may_be_a_number_but_only_0_or_1(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
-    table = pa.table({"id": list("abcd"), "expr": ["n = 5"] * 4, "enabled": [0, 1, None, 2]})
+    table = pa.table({"id": ["a", "b", None, "d"], "expr": ["n = 5"] * 4, "enabled": [0, 1, None, 2]})
     pq.write_table(table, path := tmp_path / "rules.parquet")
     found = prepare_subscriptions(spark, [str(path)], SCHEMA, str(tmp_path / "out"), owner_from_id=True)
     states = {row["owner"]: row["enabled"] for row in rows_of(found.subscriptions)}
-    assert states == {"a": False, "b": True, "c": True}
+    assert states == {"a": False, "b": True, "rules.parquet:3": True}
     [reject] = rows_of(found.rejects)
     assert (reject["file"], reject["row"], reject["line"]) == (str(path), 4, "n = 5")
     assert reject["code"] == "bad_expression"

@@ -189,6 +189,7 @@ def test_rows_of_a_table_are_read_like_lines() -> None:
             {"expr": None, "id": "c"},
             {"expr": '{"expr": "count = 5", "id": "d"}', "id": "d"},
             {"expr": "count = 5", "id": "e", "metadata": "{"},
+            {"expr": '{"search cell":5}', "id": "f"},
         ],
         schema=pa.schema(
             [
@@ -197,11 +198,11 @@ def test_rows_of_a_table_are_read_like_lines() -> None:
             ]
         ),
     )  # fmt: skip
-    table = table.append_column("__psc_file", pa.array(["/raw/s.parquet"] * 5))
-    table = table.append_column("__psc_row", pa.array([1, 2, 3, 4, 5], pa.int64()))
+    table = table.append_column("__psc_file", pa.array(["/raw/s.parquet"] * 6))
+    table = table.append_column("__psc_row", pa.array(range(1, 7), pa.int64()))
     found = SubscriptionPreparer(SCHEMA).rows(table).to_pylist()
-    assert [row["id"] for row in found] == ["a", "s.parquet:2", None, None, None]
-    assert [row["code"] for row in found] == [None, None, *["bad_expression"] * 3]
+    assert [row["id"] for row in found] == ["a", "s.parquet:2", *[None] * 4]
+    assert [row["code"] for row in found] == [None, None, *["bad_expression"] * 4]
     assert found[0]["valid_from"] == 1_000_000
     assert found[0]["metadata"] == '{"x":1}'
 

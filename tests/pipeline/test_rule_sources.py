@@ -137,6 +137,14 @@ def test_build_and_prepare_read_what_apply_reads(spark: SparkSession, tmp_path: 
     assert sorted((row["id"], row["owner"]) for row in prepared) == expected
 
 
+def test_a_delta_table_is_never_read_as_plain_parquet(spark: SparkSession, tmp_path: Path) -> None:
+    (tmp_path / "_delta_log").mkdir()
+    pq.write_table(pa.table({"id": ["deleted"], "expr": ["a = 1"]}), tmp_path / "0.parquet")
+    for read in lambda: read_subscriptions(spark, [str(tmp_path)]), lambda: open_rules(tmp_path, spark):
+        with pytest.raises(CallerError, match="delta-spark"):
+            read()
+
+
 def test_an_invalid_rule_is_named(spark: SparkSession, tmp_path: Path) -> None:
     rules = [{"id": "good", "expr": "a > 1"}, {"id": "wrong", "expr": "a >"}]
     for source in (rules, write_lines(tmp_path / "rules.ndjson", rules), spark.createDataFrame(rules)):

@@ -16,8 +16,8 @@ from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.positions import BLOCK, column_named, numbered, plain_file
-from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
+from pubsub_cluster.pipeline.prepare.output import Output
 from pubsub_cluster.pipeline.prepare.sources import InputValidator, ValidatedInput
 from pubsub_cluster.pipeline.prepare.tables import (
     EVENT_ID,
@@ -29,7 +29,7 @@ from pubsub_cluster.pipeline.prepare.tables import (
 from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.readers.options import ReadOptions
 
-EVENTS_FOLDER, REJECTS_FOLDER = "events", "rejects"
+EVENTS_FOLDER = "events"
 _EARLY_US = 60 * 86_400 * 10**6
 """Today's seconds or milliseconds, taken as microseconds, fall within this time after the epoch."""
 
@@ -119,16 +119,13 @@ def prepare_events(
     output = absolute(output)
     check_output(output, output_kinds.EVENTS, listing.places, spark)
     check_shared(output, spark)
-    events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
-    mode = "overwrite" if overwrite else "error"
+    tables = Output(spark, output, EVENTS_FOLDER, overwrite)
 
     def run(good: Listing) -> tuple[ValidatedInput, _Counts]:
-        nonlocal mode
         on_stage("retrying without an unreadable file" if good.bad else "reading files")
         made = validator.read(good)
         counts = _Counts(made.validated, schema)
-        how, mode = mode, "overwrite"
-        write_parquet(good_events(counts.frame), events, how)
+        tables.write_valid(good_events(counts.frame))
         return made, counts
 
     with ExitStack() as cleanup:
@@ -143,13 +140,10 @@ def prepare_events(
             found = rejected_values(made.validated)
             found = numbered(found, made.source) if BLOCK in found.columns else found
             reject_rows = reject_rows.unionByName(found.withColumn("file", plain_file("file")))
-        write_parquet(reject_rows, rejects, "overwrite")
-    reasons = (
-        spark.read.parquet(rejects).groupBy("reason").count().orderBy(F.desc("count"), "reason").collect()
-    )
+        reasons = tables.write_rejects(reject_rows, "reason", bool(counts["rejected"] or made.listing.bad))
     return PreparedEvents(
-        events, rejects, len(made.listing.files), counts["rows"], counts["rows"] - counts["rejected"],
-        counts["rejected"], {row["reason"]: row["count"] for row in reasons}, made.listing.bad,
+        tables.valid, tables.rejects, len(made.listing.files),
+        counts["rows"], counts["rows"] - counts["rejected"], counts["rejected"], reasons, made.listing.bad,
         made.left_out, made.without_column, (*listing.notes, *made.notes, *counted.notes()),
     )  # fmt: skip
 

@@ -22,10 +22,7 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.dialects import dialect_of, filters_in
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.linter import Linter
-from pubsub_cluster.language.record import (
-    about_clear_when,
-    record_of,
-)
+from pubsub_cluster.language.record import about_clear_when, record_of
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader, Form, decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
@@ -36,9 +33,8 @@ from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute, local_path
 from pubsub_cluster.pipeline.io.positions import FILE, ROW, numbered, plain_file
-from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.prepare.events import REJECTS_FOLDER
+from pubsub_cluster.pipeline.prepare.output import Output
 from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
 from pubsub_cluster.pipeline.reading.cells import (
     expression_bytes,
@@ -51,7 +47,7 @@ from pubsub_cluster.pipeline.reading.files import FileContents, RuleFiles, read_
 from pubsub_cluster.pipeline.reading.frames import frame_of
 from pubsub_cluster.pipeline.reading.kinds import DOCUMENT_NAME, Kind, document_files, kind_of
 from pubsub_cluster.pipeline.reading.rows import FIELDS, Row, row_of_record
-from pubsub_cluster.pipeline.reading.tables import spark_schema, standard_table, with_owners
+from pubsub_cluster.pipeline.reading.tables import spark_schema, standard_table
 from pubsub_cluster.pipeline.storage.remote import escape_glob
 from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.protocol.subscription_lines import read_item
@@ -62,6 +58,7 @@ from pubsub_cluster.readers.rules.validity import with_iso_bounds
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 
 SUBSCRIPTIONS_FOLDER = "subscriptions"
+REJECTS = ("file", "row", "line", "error", "code")
 LINE_SHOWN_MAX = 4_096
 PARTS_CACHED_MAX, PART_SIZE_BYTES_MAX = 32_768, 512
 _COLUMNS = {FILE: pa.string(), ROW: pa.int64(), **FIELDS}
@@ -108,6 +105,8 @@ class SubscriptionPreparer:
         Default owner.
     date_format : str or sequence of str, optional
         Formats of ``valid_from`` and ``valid_until``, as for `ReadOptions`.
+    owner_from_id : bool
+        The default owner is the rule's id instead.
     """
 
     def __init__(
@@ -116,11 +115,12 @@ class SubscriptionPreparer:
         limits: Limits = DEFAULT_LIMITS,
         owner: str | None = None,
         date_format: str | Sequence[str] | None = None,
+        owner_from_id: bool = False,
     ) -> None:
         self._dates = DateReader(ReadOptions(date_format=date_format).date_formats)
         self._schema = schema
         self._limits = limits
-        self._owner = owner
+        self._owner, self._owner_from_id = owner, owner_from_id
         self._expressions = ExpressionReader(schema, limits)
         self._linter = Linter(schema)
         self._conditions = ClearConditions(self._linter)
@@ -220,9 +220,10 @@ class SubscriptionPreparer:
         try:
             if (item := read()) is None:
                 return {}
-            if self._owner is not None:
-                item.setdefault("owner", self._owner)
-            return {FILE: file, ROW: number} | self.prepared(item, _default_id(file, number))
+            place = _default_id(file, number)
+            if (owner := (item.get("id") or place) if self._owner_from_id else self._owner) is not None:
+                item.setdefault("owner", owner)
+            return {FILE: file, ROW: number} | self.prepared(item, place)
         except PubSubError as error:
             return _rejected(file, number, text, error)
 
@@ -263,11 +264,11 @@ def _lines(frames: list[DataFrame]) -> DataFrame:
     return numbered(table, table, FILE, ROW).select(F.col(LINE).alias("line"), plain_file().alias(FILE), ROW)
 
 
-def _rows(frame: DataFrame, owner_from_id: bool, date_formats: Sequence[str]) -> DataFrame:
+def _rows(frame: DataFrame, date_formats: Sequence[str]) -> DataFrame:
     """Return the rows of Parquet files in the standard form, with file and number."""
     table = read_columns(frame.drop("handle"), FILE, ROW)
     table = table.withColumns({FILE: plain_file(), "line": F.col("expr").cast("string")})
-    return with_owners(standard_table(table, date_formats=date_formats), None, owner_from_id)
+    return standard_table(table, date_formats=date_formats)
 
 
 def _default_id(file: str | None, number: int | None) -> str:
@@ -390,7 +391,7 @@ def prepare_subscriptions(
     listing = listing.without([BadFile(file, f"it is not named as {form}") for file in foreign])
     split = {file: listing.files[file] for file in sorted(listing.files.keys() - set(documents))}
     listing = listing._replace(files=split, ignored=(*foreign, *documents))
-    preparer = partial(SubscriptionPreparer, schema, limits, owner, date_format)
+    preparer = partial(SubscriptionPreparer, schema, limits, owner, date_format, owner_from_id)
     values, options = Parameters(parameters), ReadOptions(date_format=date_format, encoding=encoding)
     read = (
         [(read_documents(list(map(escape_glob, documents)), spark, values, options), "")] if documents else []
@@ -408,15 +409,13 @@ def prepare_subscriptions(
             "`apply` gives them, pass the name of its set: --name SET."
         )
     on_driver = [frame_of(spark, rows, _COLUMNS)] if read else []
-    subscriptions, rejects = f"{output}/{SUBSCRIPTIONS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
-    mode = "overwrite" if overwrite else "error"
+    tables = Output(spark, output, SUBSCRIPTIONS_FOLDER, overwrite)
 
     def prepare(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         mine = preparer()  # one for each task
         return map(mine.lines if form == "ndjson" else mine.rows, batches)
 
     def run(good: Listing) -> tuple[DataFrame, dict[str, int], Listing]:
-        nonlocal mode
         on_stage("validating subscriptions")
         frames, good = read_frames(spark, good)
         if not on_driver:
@@ -425,7 +424,7 @@ def prepare_subscriptions(
         for text in lookalike_notes(list(dict.fromkeys(name for one in frames for name in one.columns))):
             on_warning(text)
         if form != "ndjson":
-            frames = [_rows(frame, owner_from_id, options.date_formats) for frame in frames]
+            frames = [_rows(frame, options.date_formats) for frame in frames]
         elif frames:
             frames = [_lines(frames)]
         validated = [frame.mapInArrow(prepare, spark_schema(_COLUMNS)) for frame in frames]
@@ -437,9 +436,8 @@ def prepare_subscriptions(
         accepted = outcome.observe(seen, F.count(F.lit(1)).alias("read"), rejected, warned).filter(
             "error is null"
         )
-        how, mode = mode, "overwrite"
         try:
-            write_parquet(accepted.select(*FIELDS), subscriptions, how)
+            tables.write_valid(accepted.select(*FIELDS))
         except Exception:
             outcome.unpersist()
             raise
@@ -451,21 +449,17 @@ def prepare_subscriptions(
         "file", "row", F.lit(None).cast("string").alias("line"),
         F.concat_ws(": ", "reason", "value").alias("error"), F.lit("unreadable").alias("code"),
     )  # fmt: skip
-    refused = outcome.filter("error is not null").select(
-        F.col(FILE).alias("file"), F.col(ROW).alias("row"), "line", "error", "code"
+    refused = outcome.filter("error is not null").select(FILE, ROW, "line", "error", "code").toDF(*REJECTS)
+    codes = tables.write_rejects(
+        refused.unionByName(unreadable), "code", bool(counts["rejected"] or listing.bad)
     )
-    write_parquet(refused.unionByName(unreadable), rejects, "overwrite")
     summaries = _warning_summaries(outcome) if counts["warned"] else []
     outcome.unpersist()
     for summary in summaries:
         on_warning(summary)
-    codes = []
-    if counts["rejected"] or listing.bad:
-        codes = spark.read.parquet(rejects).groupBy("code").count().orderBy(F.desc("count"), "code").collect()
     return PreparedSubscriptions(
-        subscriptions, rejects, len(listing.files) + len(documents) + len(as_applied),
-        counts["read"], counts["read"] - counts["rejected"], counts["rejected"],
-        {row["code"]: row["count"] for row in codes}, listing.bad,
+        tables.valid, tables.rejects, len(listing.files) + len(documents) + len(as_applied),
+        counts["read"], counts["read"] - counts["rejected"], counts["rejected"], codes, listing.bad,
     )  # fmt: skip
 
 

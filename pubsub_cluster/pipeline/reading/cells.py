@@ -53,7 +53,11 @@ def with_search_read(expression: bytes, limits: Limits) -> tuple[bytes, list[Fin
     """Apply `search_of_cell` to an expression that has `CELL_KEY`; any other stays as it is."""
     if not expression.startswith(b'{"%b":' % CELL_KEY.encode()):
         return expression, []
-    search, findings = search_of_cell(msgspec.json.decode(expression, type=dict[str, str])[CELL_KEY], limits)
+    try:
+        cell = msgspec.json.decode(expression, type=dict[str, str])[CELL_KEY]
+    except DECODE_ERRORS:  # a user's cell that only starts like that; compiling refuses it
+        return expression, []
+    search, findings = search_of_cell(cell, limits)
     return msgspec.json.encode(search), findings
 
 
