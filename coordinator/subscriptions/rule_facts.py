@@ -191,18 +191,19 @@ class RuleFacts:
         One that cannot be tested is not among them: a stale notification is better than a missing one.
         """
         end_s = time.monotonic() + DEADLINES_MAX * self._workers.deadline_s
-        version, tried, failing = self._registry.version, set[_Test](), set[_Test]()
+        version, failed_last, answers = self._registry.version, dict[StoredMatch, bool](), dict[_Test, bool]()
         gone, tests = yield from self._compare(tenant, matches)
         for _ in range(ROUNDS_MAX):
-            if not (untried := [one for one in tests if one not in tried]):
+            if not (untried := [one for one in tests if one not in answers]):
                 break
-            failed = yield from self._test_in_turn(tenant, untried, end_s)
-            if version == self._registry.version and not tried:
+            failed = dict.fromkeys((yield from self._test_in_turn(tenant, untried, end_s)))
+            if version == self._registry.version and not answers:
                 return gone + [one.match for one in failed]
-            tried.update(untried)
-            failing.update(failed)
-            gone, tests = yield from self._compare(tenant, matches)  # only the present rules' answers count
-        return gone + [one.match for one in tests if one in failing]
+            answers |= {one: one in failed for one in untried}
+            failed_last |= {one.match: answers[one] for one in tests}
+            gone, tests = yield from self._compare(tenant, matches)
+        # The present rule's answer counts. If that has been edited yet again, its last tested form decides.
+        return gone + [one.match for one in tests if answers.get(one, failed_last.get(one.match))]
 
     def _compare(
         self, tenant: str, matches: Sequence[StoredMatch]
