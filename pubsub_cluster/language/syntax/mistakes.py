@@ -99,13 +99,14 @@ def without_escapes(regex: str) -> str:
 
 
 def _sql_wildcard(pattern: str) -> Mistake | None:
-    # `_` is no sign of SQL, because names such as order_created are far more common.
-    if "%" not in pattern or set(_ESCAPED.sub("", pattern)) & set("%*?") != {"%"}:
+    used = set(_ESCAPED.sub("", pattern)) & set("%_*?")
+    if not used or used & set("*?"):
         return None
+    plain = "" if "%" in used else ", or use = for the exact text"
     return Mistake(
         "sql_wildcard",
-        "% is a plain character in LIKE, whose wildcards are * and ?",
-        f"Write LIKE {_string(pattern.replace('%', '*').replace('_', '?'))}. {_to_confirm(pattern)}",
+        f"{min(used)} is a plain character in LIKE, whose wildcards are * and ?",
+        f"Write LIKE {_string(pattern.replace('%', '*').replace('_', '?'))}{plain}. {_to_confirm(pattern)}",
         pattern,
     )
 

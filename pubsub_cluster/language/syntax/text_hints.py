@@ -49,6 +49,12 @@ def hint(tokens: Sequence[Token], cursor: int) -> str:
     if token.kind is TokenKind.SIGN and before is not None:
         if token.value in ("*", "%", "/"):
             return "Paths and patterns go in quotes, and a name that contains this character in backquotes."
+        if (
+            token.value == "("
+            and before.kind is TokenKind.WORD
+            and token.position == before.position + len(str(before.value))
+        ):
+            return "Rules have no functions. Compute the value beforehand, as an attribute or a column."
         if token.value in _COMPARISONS and before.kind is not TokenKind.SIGN:
             return "Comparisons cannot be chained. Join them with AND, or write BETWEEN."
         return _PAIRS.get((str(before.value), str(token.value)), "")
