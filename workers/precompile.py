@@ -21,6 +21,7 @@ from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, cache_roots
 from pubsub_cluster.workers.events.line_projector import LineProjector
 from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.kernels._jit import compile_cooperatively
+from pubsub_cluster.workers.kernels.alerts import warm_up_sweep
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
 from pubsub_cluster.workers.matching.ids import RowIds
 from pubsub_cluster.workers.matching.visibility import Visibility
@@ -111,6 +112,7 @@ def run_all_kernels(matchers: Iterable[str]) -> None:
         "calibration": _calibrate,
         "results": _write_results,
         "ladder": warm_up_ladder,
+        "sweep": warm_up_sweep,
         "single": _match_one,
         "lines": run_line_kernels,
     }

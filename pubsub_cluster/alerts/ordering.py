@@ -49,10 +49,10 @@ class Positions(NamedTuple):
     rank: I8
 
 
-def zone_of(attribute: str, schema: Schema) -> tzinfo:
+def zone_of(attribute: str, schema: Schema, default: tzinfo = UTC) -> tzinfo:
     """Return the zone in which rules read an attribute's times without an offset."""
     declared = _declared(attribute, schema)
-    return UTC if declared is None else declared.time_zone
+    return default if declared is None else declared.time_zone
 
 
 def is_ahead_of_utc(zone: tzinfo) -> bool:

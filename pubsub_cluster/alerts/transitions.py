@@ -76,7 +76,7 @@ class Happening(IntEnum):
     CHANGE = auto()  # precedes an event that changes a value in `watch`
     TIMER = auto()
     NO_ROOM = auto()  # the alert or its event cannot be stored
-    EXPIRY = auto()  # in a backtest, which has no `load` between events: its key had none for `ttl_s`
+    EXPIRY = auto()  # on Spark: by the events' own times, its key has had none for `ttl_s`
 
 
 class Action(IntEnum):
@@ -340,14 +340,27 @@ def _suppress(policy: Policy, alert: Alert) -> tuple[Alert, Action]:
 
 
 def _at_event_time(policy: Policy, alert: Alert, time_us: int) -> Alert:
-    """Let time pass until a match. A clock that has stepped back ends the cooldown, and restarts the wait."""
-    if alert.told_us and not alert.told_us <= time_us < alert.told_us + policy.cooldown_us:
+    """Let time pass until a match."""
+    is_cooling, has_lasted, since_us = timers_at(
+        alert.told_us, policy.cooldown_us, alert.since_us, policy.hold_us, time_us
+    )
+    if alert.told_us and not is_cooling:
         alert = replace(alert, told_us=0)
     if alert.alarm not in PENDING:
         return alert
-    since_us = min(alert.since_us, time_us)
-    has_lasted = time_us - since_us >= policy.hold_us
     return replace(alert, since_us=since_us, is_due=alert.is_due or (has_lasted and not alert.told_us))
+
+
+def timers_at(
+    told_us: int, cooldown_us: int, since_us: int, hold_us: int, time_us: int
+) -> tuple[bool, bool, int]:
+    """Return whether a cooldown goes on, whether a wait is over, and when that wait began.
+
+    A clock that has stepped back ends the cooldown, and restarts the wait. With `event_time`, `step` learns
+    nothing else from a time. `table` relies on that, and a kernel compiles this function.
+    """
+    since_us = min(since_us, time_us)
+    return told_us <= time_us < told_us + cooldown_us, time_us - since_us >= hold_us, since_us
 
 
 def after_left_out(stored: Stored) -> Stored:
