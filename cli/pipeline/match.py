@@ -48,8 +48,8 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
     help="Folder for the matches, as Parquet; replaces an earlier result.",
 )
 @click.option("--event-id", default="event_id", show_default=True,
-              help="Event id column; '' numbers the events by file and row.")  # fmt: skip
-@click.option("--ids", is_flag=True, help="Add the subscriptions' text ids.")
+              help="Event id column; without it, or with '', rows are numbered.")  # fmt: skip
+@click.option("--ids/--no-ids", default=None, help="Add the subscriptions' text ids (default).")
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
 @result_options
 @click.option("--at", metavar="TIMESTAMP|COLUMN",
@@ -79,7 +79,7 @@ def match(
     rules_path: str | None,
     output: str | None,
     event_id: str,
-    ids: bool,
+    ids: bool | None,
     owners: bool,
     shared: dict[str, Any],
     at: str | None,
@@ -99,8 +99,8 @@ def match(
     """Match events in files or tables against a built catalogue.
 
     EVENTS are files, folders or glob patterns on any storage that Spark can reach: Parquet, ORC, NDJSON, CSV
-    or a Delta table. Writes a Parquet table (event_id, handle) to --output. Rejected input and invalid rules
-    are recorded next to it with their reasons, and the exit code is then 1.
+    or a Delta table. Writes a Parquet table (event_id, handle, id) to --output. Rejected input and invalid
+    rules are recorded next to it with their reasons, and the exit code is then 1.
 
     With --key and --order-by it is a backtest: the output has the alerts that `pipeline stream` would have
     written, by the events' own times.
@@ -119,6 +119,7 @@ def match(
     keep, alerts["key"] = shared.pop("keep"), alerts["key"] or None
     from pubsub_cluster.pipeline.timing import Timing
 
+    del alerts["event_time"]  # a backtest has no other
     timing = Timing.of(at, **alerts)
 
     def read(session: Any, listing: Listing, generation: Any) -> Job:
@@ -142,15 +143,21 @@ def match(
         return
     if output is None:
         raise click.UsageError("--output is required unless --explain is given")
-    options: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": _bytes(room_mib)}
-    options |= {"strict": strict, **shared}
+    options: dict[str, Any] = {
+        "room_bytes": _bytes(room_mib),
+        "strict": strict,
+        "envelope": shared["envelope"],
+    }
     options["skip_invalid_rules"] = skip_invalid_rules
     check_output(output, output_kinds.MATCHES, [*(() if is_table else events), layout_dir])
     with Stages() as stages:
         inputs = [] if is_table else [*events, layout_dir]
         session = stages.run("starting Spark", lambda: spark_session(cores, inputs))
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
+        from pubsub_cluster.pipeline.matching.shape import Shape
         from pubsub_cluster.pipeline.results import write_result
+
+        shape = Shape(ids is not False, owners, shared["metadata"], shared["per_event"])
 
         listed = stages.run("listing files", lambda: list_input(session, events, form))
         generation = timing.open_rules(layout_dir, session, ids, owners, listed.format != "ndjson")
@@ -158,7 +165,7 @@ def match(
         def run(listing: Listing) -> tuple[dict[str, Any], list[str]]:
             job = read(session, listing, generation)
             stages.say("matching")
-            written = write_result(timing.run(job, **options), output)
+            written = write_result(timing.run(job, shape, **options), output)
             return {**written, "format": listing.format, **job.events.summary()}, job.events.warnings
 
         summary, warnings = skipping_bad_files(listed, run)

@@ -75,7 +75,7 @@ POLL_S = 0.2
     "--event-id",
     default="event_id",
     show_default=True,
-    help="Event id column; for Kafka, '' takes topic/partition/offset.",
+    help="Event id column; '' numbers rows, and for Kafka takes topic/partition/offset.",
 )
 @click.option("--ids/--no-ids", default=None,
               help="Add the subscriptions' text ids (default), or else the handles' generation.")  # fmt: skip
@@ -133,8 +133,8 @@ def stream(
 
     EVENTS is a folder, in which files must be complete when they appear, or kafka://HOST:PORT/TOPIC with a
     JSON event per message. Damaged files are skipped and reported. Each micro-batch is matched against one
-    layout generation and prints one line. Runs until Ctrl-C. With --once, the exit code is 1 if anything is
-    rejected.
+    layout generation and prints one line. Runs until Ctrl-C. With --once, the exit code is 1 if anything but
+    a late event is rejected.
 
     With --rules, --rules-table or --cluster, each micro-batch first takes the changes of the rules. An
     invalid rule is rejected once, and the others run. If the rules cannot be read, the stream fails. With
@@ -189,7 +189,7 @@ def stream(
                 session,
                 events,
                 kind="ndjson" if kind == "json" else kind,
-                event_id=event_id,
+                event_id=event_id or None,
                 files_max=files_max,
             )
         options |= {} if ids is None else {"ids": ids}
@@ -255,7 +255,7 @@ def _follow(
         finally:
             for record in finished.take():
                 batches += 1
-                has_rejects |= bool(record.rejects)
+                has_rejects |= len(record.rejects) > bool(record.late_events)  # these share one reject
                 if record.notes != noted:
                     for text in (noted := record.notes):
                         note(f"Note: {text}")

@@ -1,11 +1,9 @@
 """Matches a table of events against a catalogue on Spark, with the same results as a cluster.
 
-`match` and `match_events` take a DataFrame, and `match_files` anything that Spark can read
-(`pipeline.matching.feeds`). All run the cluster's engine over memory-mapped layout files
-(`pipeline.matching.engine`).
-
-A result row is a match, unless ``reject`` is set: then it holds a JSON description of events or a file that
-could not be matched, or of an invalid rule. `pipeline.results` separates the two.
+All functions run the cluster's engine over memory-mapped layout files (`pipeline.matching.engine`). `match`
+adds columns to a DataFrame's own. `match_events` and `match_files` make a table of their own, in which a row
+is a match unless ``reject`` is set: then it holds a JSON description of events or a file that could not be
+matched, or of an invalid rule. `pipeline.results` separates the two.
 """
 
 from __future__ import annotations
@@ -13,20 +11,24 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql.types import StructType
 
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline.declarative import is_declarative, match_declaratively
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
+from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.keyed.settings import SETTING_NAMES
+from pubsub_cluster.pipeline.matching.column import FOUND, RULE_ID, match_rows
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import frame_input, listed_input
-from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
+from pubsub_cluster.pipeline.matching.kept import Keep, has_column, kept_column, kept_names, kept_types
 from pubsub_cluster.pipeline.matching.plan import MatchPlan, choose_plan
+from pubsub_cluster.pipeline.matching.shape import Shape
 from pubsub_cluster.pipeline.planning import Job, plan_job
-from pubsub_cluster.pipeline.results import matches
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
 from pubsub_cluster.pipeline.timing import At, Timing
 from pubsub_cluster.readers.options import ReadOptions
@@ -39,16 +41,14 @@ log = logging.getLogger("pubsub_cluster.pipeline")
 
 def match(
     events: DataFrame,
-    layout: RuleSource,
+    rules: RuleSource,
     *,
-    event_id: str | None = ID_COLUMN,
     json: str | None = None,
     at_us: At = None,
-    ids: bool = False,
+    keep: Keep = "*",
+    ids: bool | None = None,
     owners: bool = False,
     metadata: bool = False,
-    keep: Keep = (),
-    per_event: bool = False,
     envelope: str | None = None,
     room_bytes: int | None = None,
     strict: bool = True,
@@ -61,31 +61,100 @@ def match(
     key_ttl_s: float | None = None,
     notify_once: bool = False,
     order_ttl_s: float | None = None,
-    event_time: bool = False,
     hold_s: float | None = None,
     notify_new: bool = False,
     watch: str | Sequence[str] | None = None,
 ) -> DataFrame:
-    """Return a row for each event of a DataFrame and each rule that it matches.
+    """Return each row of a DataFrame with the column ``rule_id``, once for each rule that it matches.
 
-    The options are those of `match_events`. The result has no place for rejects, so an invalid rule fails the
-    call, unless you pass ``skip_invalid_rules=True``. An invalid event, such as one without an id, fails the
-    job, unless you pass ``strict=False``.
+    Parameters
+    ----------
+    events : DataFrame
+        One column per attribute (null for a missing value). A streaming DataFrame keeps the rules as they are
+        now; `match_stream` follows their changes.
+    rules : mapping, list, DataFrame, Engine, path, URI or another source of rules
+        The rules, or a rule folder, or the output folder of `build`. A mapping has each id's condition.
+    json : str, optional
+        Name of a string column with one JSON object per event, used instead of attribute columns. Allows
+        attributes of mixed types.
+    at_us : datetime, int or str, optional
+        The time for validity windows: a `datetime` with a zone, microseconds since the epoch, or the name of
+        the column or member that has each event's own time. By default it is now, for a streaming DataFrame
+        the time of each micro-batch, and with a `key` that of `order_by`.
+    keep : list of str, or mapping of str to str
+        Columns, or fields such as ``seller.name``, that the result has; ``*`` stands for all columns. A
+        mapping renames them. With `json`, a name that is not a column is a member of the event, and is kept
+        as text. A column that has the name of an added one, such as ``state``, gets the prefix ``event_``.
+    ids : bool, optional
+        With False, the rule's number ``handle`` replaces its id. With True, a table of rules must have the
+        column ``id``.
+    owners, metadata : bool
+        Add the rule's ``owner``, and its ``metadata`` as JSON.
+    envelope : str, optional
+        Take JSON events out of this envelope, such as ``sns`` or ``auto``. The column ``entry`` has their
+        position in it.
+    room_bytes : int, optional
+        Memory budget per host for mapped layouts; by default half of what an executor has beside its heap.
+    strict : bool
+        Fail at the first invalid event. With False, it is left out.
+    skip_invalid_rules : bool
+        Leave out invalid rules, with a warning.
+    key : str or list of str, optional
+        The attribute that says what an event is about. It makes the job a backtest, which returns only the
+        rows that a stream with this key would have written. They also have ``key``, ``state`` and
+        ``sequence``.
+    order_by : str, optional
+        The attribute with the events' times, which a `key` requires. An event without one is invalid. A
+        version will do unless a setting measures time.
+    cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, hold_s
+        With a `key`: as for `match_stream`. No key is forgotten unless `key_ttl_s` is given.
+    notify_new, watch
+        Refused: only a cluster's queues have them.
+
+    Raises
+    ------
+    CallerError
+        A rule is invalid, or an option is invalid or names a missing column.
+    StoreError
+        The rules cannot be read.
     """
-    given = dict(locals())
+    timing, shape, options = _read_options(locals())
+    shape, names = shape._replace(is_bare=True), kept_names(keep)
     if is_declarative(events):
-        return match_declaratively(**given)
-    return matches(_match_frame(**given, has_rejects=False))
+        return match_declaratively(events, rules, timing, shape, json, names, **options)
+    generation = _open_rules(events, rules, timing, ids, owners, json)
+    is_column = partial(has_column, events)
+    if json is None:
+        kept_types([events], names.keys() - {"*"})  # it refuses a missing column
+    every = {name: name for name in events.columns if names.get("*")}
+    names = every | {source: name for source, name in names.items() if source != "*"}
+    # Only a backtest sends the kept columns to Python. Their numbers cannot collide with its own names.
+    sent = {one: f"_{at}" for at, one in enumerate(names) if timing.settings or not is_column(one)}
+    job = plan_job(generation, lambda rules: frame_input(events, timing.needs(rules, None, (), sent), json))
+    found = timing.run(job, shape, partial(match_rows, events), **options)
+    path, kind = (
+        ((), found.schema) if timing.settings else ((FOUND,), cast(StructType, found.schema[FOUND].dataType))
+    )
+    added = {RULE_ID if one == "id" else one: one for one in kind.names if one not in sent.values()}
+    columns = []
+    for source, name in names.items():
+        column = column_named(*path, sent[source]) if source in sent else kept_column(events, source)
+        if name.lower() in added and name != source:
+            raise CallerError("a kept column has the same name as a column of the result", seen=name)
+        name = f"event_{name}" if name.lower() in added else name
+        columns.append(column if source not in sent and name == source and every else column.alias(name))
+    columns += [column_named(*path, own).alias(name) for name, own in added.items()]
+    return found.select(columns)
 
 
 def match_events(
     events: DataFrame,
-    layout: RuleSource,
+    rules: RuleSource,
     *,
     event_id: str | None = ID_COLUMN,
     json: str | None = None,
     at_us: At = None,
-    ids: bool = False,
+    ids: bool | None = None,
     owners: bool = False,
     room_bytes: int | None = None,
     strict: bool = False,
@@ -102,7 +171,6 @@ def match_events(
     key_ttl_s: float | None = None,
     notify_once: bool = False,
     order_ttl_s: float | None = None,
-    event_time: bool = False,
     hold_s: float | None = None,
     notify_new: bool = False,
     watch: str | Sequence[str] | None = None,
@@ -111,50 +179,22 @@ def match_events(
 
     Parameters
     ----------
-    events : DataFrame
-        One column per attribute (null for a missing value) and an event id column. A streaming DataFrame
-        keeps the rules as they are now, with a warning; `match_stream` follows their changes.
-    layout : list, DataFrame, Engine, path, URI or another source of rules
-        The rules, or a rule folder, or the output folder of `build`.
     event_id : str or None
-        Name of the event id column, which must be an integer or a string. With None, or with `keep` and no
-        column ``event_id``, ids are made up; they may differ each time the DataFrame is computed.
-    json : str, optional
-        Name of a string column with one JSON object per event, used instead of attribute columns. Allows
-        attributes of mixed types.
-    at_us : datetime, int or str, optional
-        The time for validity windows: a `datetime` with a zone, microseconds since the epoch, or the name of
-        the column or member that has each event's own time. By default it is now, for a streaming DataFrame
-        the time of each micro-batch, and with a `key` that of `order_by`.
-    ids, owners : bool
-        Add columns ``id`` and ``owner``.
-    room_bytes : int, optional
-        Memory budget per host for mapped layouts; by default half of what an executor has beside its heap.
+        Name of the event id column, which must be an integer or a string. With None, or without a column
+        ``event_id``, ids are made up; they may differ each time the DataFrame is computed.
+    ids : bool, optional
+        With False, the result has only the rule's ``handle``, and not its ``id``.
     strict : bool
         Fail at an invalid rule or the first rejected event, instead of returning a row for it.
     keep : list of str, or mapping of str to str
-        Columns, or fields such as ``seller.name``, to copy from the event into its result rows; ``*`` stands
-        for all columns. A mapping renames them. With `json`, a name that is not a column is a member of the
-        event, and is kept as text.
-    metadata : bool
-        Add the column ``metadata``, with the subscription's metadata as JSON.
+        As for `match`, but none by default. A name that the result has already is refused.
     per_event : bool
         Return one row for each event that matched, with the arrays ``handles``, ``ids``, ``owners`` and
         ``metadata``, in the order of the handles.
-    envelope : str, optional
-        Take JSON events out of this envelope, such as ``sns`` or ``auto``. They share the envelope's id, and
-        the column ``entry`` has their position in it.
-    skip_invalid_rules : bool
-        Leave out invalid rules, with a warning.
-    key : str or list of str, optional
-        The attribute that says what an event is about. It makes the job a backtest, which returns only the
-        rows that a stream with this key would have written if each event had arrived at its own time. They
-        also have ``id``, ``owner``, ``key``, ``state`` and ``sequence``.
-    order_by : str, optional
-        The attribute with the events' times, which a `key` requires. An event without one is rejected. A
-        version will do unless a setting measures time.
-    cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
-        With a `key`: as for `match_stream`, but all times are those of `order_by`.
+    events, rules, json, at_us, owners, metadata, envelope, room_bytes, skip_invalid_rules
+        As for `match`.
+    key, order_by, cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, hold_s
+        For a backtest, as for `match`. Its rows always have ``id`` and ``owner``.
     notify_new, watch
         Refused: only a cluster's queues have them.
 
@@ -166,50 +206,51 @@ def match_events(
     Raises
     ------
     CallerError
-        An option is invalid or names a missing column, or no column is an attribute that the rules use.
+        An option is invalid or names a missing column.
     StoreError
         The layout cannot be used.
     """
-    return _match_frame(**locals())
-
-
-def _match_frame(
-    events: DataFrame,
-    layout: RuleSource,
-    *,
-    event_id: str | None = ID_COLUMN,
-    json: str | None = None,
-    keep: Keep = (),
-    **options: Any,
-) -> DataFrame:
-    timing = Timing.of(options.pop("at_us"), **{name: options.pop(name) for name in SETTING_NAMES})
-    generation = timing.open_rules(
-        layout, events.sparkSession, options["ids"], options["owners"], json is None
-    )
-    names = kept_names(keep)
-    event_id = id_column(events, event_id, names)
+    timing, shape, options = _read_options(locals())
+    generation, event_id = _open_rules(events, rules, timing, ids, owners, json), id_column(events, event_id)
     job = plan_job(
-        generation, lambda rules: frame_input(events, timing.needs(rules, event_id, (), names), json)
+        generation, lambda rules: frame_input(events, timing.needs(rules, event_id, (), keep), json)
     )
-    result = _run(job, timing, **options)
-    if events.isStreaming and not isinstance(layout, LayoutGeneration | list | tuple):
+    return _run(job, timing, shape, options)
+
+
+def _read_options(given: dict[str, Any]) -> tuple[Timing, Shape, dict[str, Any]]:
+    timing = Timing.of(given["at_us"], **{name: given[name] for name in SETTING_NAMES})
+    shape = Shape(
+        given["ids"] is not False, given["owners"], given["metadata"], given.get("per_event", False)
+    )
+    return (
+        timing,
+        shape,
+        {name: given[name] for name in ("envelope", "room_bytes", "strict", "skip_invalid_rules")},
+    )
+
+
+def _open_rules(
+    events: DataFrame, rules: RuleSource, timing: Timing, ids: bool | None, owners: bool, json: str | None
+) -> LayoutGeneration:
+    if events.isStreaming and not isinstance(rules, LayoutGeneration | list | tuple | Mapping):
         warn(
             "This stream keeps the rules as they are now, and does not follow later changes or "
             "builds. Use `match_stream` to match each micro-batch against the newest rules.",
             PubSubWarning,
             may_raise=False,
         )
-    return result
+    return timing.open_rules(rules, events.sparkSession, ids, owners, json is None)
 
 
 def match_files(
     session: SparkSession,
     paths: Sequence[str],
-    layout: RuleSource,
+    rules: RuleSource,
     *,
     event_id: str | None = ID_COLUMN,
     at_us: At = None,
-    ids: bool = False,
+    ids: bool | None = None,
     owners: bool = False,
     room_bytes: int | None = None,
     tasks: int | None = None,
@@ -232,7 +273,6 @@ def match_files(
     key_ttl_s: float | None = None,
     notify_once: bool = False,
     order_ttl_s: float | None = None,
-    event_time: bool = False,
     hold_s: float | None = None,
     notify_new: bool = False,
     watch: str | Sequence[str] | None = None,
@@ -245,7 +285,8 @@ def match_files(
     paths : sequence of str
         Files, folders or glob patterns on any storage that Spark can reach, or table names.
     event_id : str or None
-        Name of the event id column. With None, ids are ``file << 40 | row``, files sorted by path.
+        Name of the event id column. With None, or in a table without ``event_id``, ids are
+        ``file << 40 | row``, files sorted by path. A JSON event without ``event_id`` has the id null.
     tasks : int, optional
         Approximate number of tasks on the direct route; derived from the input size by default.
     format : str, optional
@@ -260,9 +301,9 @@ def match_files(
         For Spark's reader, such as Delta's ``versionAsOf``.
     csv : ReadOptions, optional
         Overrides the detection of a CSV file's dialect.
-    layout, at_us, ids, owners, room_bytes, strict, keep, metadata, per_event, envelope, skip_invalid_rules
+    rules, at_us, ids, owners, room_bytes, strict, keep, metadata, per_event, envelope, skip_invalid_rules
         As for `match_events`. Kept values of NDJSON and CSV files are text.
-    key, order_by, cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
+    key, order_by, cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, hold_s
         For a backtest, as for `match_events`.
     notify_new, watch
         Refused: only a cluster's queues have them.
@@ -279,38 +320,34 @@ def match_files(
     StoreError
         The layout cannot be used.
     """
-    given = locals()
-    timing = Timing.of(at_us, **{name: given[name] for name in SETTING_NAMES})
+    timing, shape, chosen = _read_options(locals())
     listing = list_input(session, paths, format)
-    generation = timing.open_rules(layout, session, ids, owners, listing.format != "ndjson")
+    generation = timing.open_rules(rules, session, ids, owners, listing.format != "ndjson")
     read = partial(listed_input, session, route=route, tasks=tasks, options=options, csv=csv)
 
     def plan(listing: Listing) -> Job:
         return plan_job(generation, lambda rules: read(listing, timing.needs(rules, event_id, drop, keep)))
 
-    job = skipping_bad_files(listing, plan)
-    chosen: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": room_bytes}
-    chosen |= {"strict": strict, "metadata": metadata, "per_event": per_event, "envelope": envelope}
-    return _run(job, timing, skip_invalid_rules=skip_invalid_rules, **chosen)
+    return _run(skipping_bad_files(listing, plan), timing, shape, chosen)
 
 
-def id_column(events: DataFrame, event_id: str | None, keep: Collection[str]) -> str | None:
-    """Return the id column to use. A result that has the events' own columns can do without one."""
+def id_column(events: DataFrame, event_id: str | None) -> str | None:
+    """Return the id column to use; None to make ids up."""
     if event_id is None or event_id in events.columns:
         return event_id
     in_any_case = [name for name in events.columns if name.lower() == event_id.lower()]
     if len(in_any_case) == 1:
         return str(in_any_case[0])
-    return None if keep and event_id == ID_COLUMN else event_id
+    return None if event_id == ID_COLUMN else event_id
 
 
-def explain(layout: RuleSource, room_bytes: int | None = None) -> MatchPlan:
+def explain(rules: RuleSource, room_bytes: int | None = None) -> MatchPlan:
     """Return the plan that a job would follow; its `MatchPlan.explain` says why."""
     spark = SparkSession.getActiveSession()
-    return choose_plan(open_rules(layout, spark), room_bytes, spark)
+    return choose_plan(open_rules(rules, spark), room_bytes, spark)
 
 
-def _run(job: Job, timing: Timing, **options: Any) -> DataFrame:
+def _run(job: Job, timing: Timing, shape: Shape, options: dict[str, Any]) -> DataFrame:
     for text in job.events.warnings:
         log.warning("%s", text)
-    return timing.run(job, **options)
+    return timing.run(job, shape, **options)

@@ -34,7 +34,6 @@ from pubsub_cluster.pipeline.matching.result_rows import (
 from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
 from pubsub_cluster.pipeline.planning import Job, plan_job
 from pubsub_cluster.pipeline.rules.following import (
-    FollowedLayout,
     FollowedSource,
     Follower,
 )
@@ -114,7 +113,7 @@ class BatchMatcher:
 
     def needs(self, generation: Layers, id_kind: str | None = None) -> Needs:
         """Return what to read of each event."""
-        return needs_of(
+        needs = needs_of(
             generation,
             self.event_id,
             self.drop,
@@ -123,6 +122,8 @@ class BatchMatcher:
             everything=self.forward_to is not None,
             keyed=None if self.keyed is None else self.keyed.settings,
         )
+        needs.has_all_columns = self.files is None
+        return needs
 
     def refuses_invalid_rules(self, is_new: bool) -> bool:
         """Return whether they are an error. A stream that has begun must not wait for one user's typo."""
@@ -132,8 +133,7 @@ class BatchMatcher:
         """Raise `CallerError` if such events would fail every micro-batch."""
         events, generation, invalid = job
         events.needs.check_keys(events.columns)
-        # A restart that refused the last rules of a followed source would never get to read the next ones.
-        if not invalid and (is_new or isinstance(self.rules, FollowedLayout)):
+        if not invalid and is_new:
             events.check_columns()
         self._shape(events).result_type(events, generation)
 
@@ -238,9 +238,6 @@ class BatchMatcher:
     def _write(self, job: Job, record: BatchRecord, checkpoint: Location, **options: Any) -> BatchRecord:
         events, generation, invalid = job
         events.needs.check_keys(events.columns)
-        # Rules that users edit may name no column for a while. The batch's notes say so.
-        if isinstance(self.rules, FollowedLayout) and not invalid:
-            events.check_columns()
         spark = events.feeds[0].frame.sparkSession
         # Under Connect, the first micro-batch is the first to see the rules.
         if invalid and self.refuses_invalid_rules(is_new=record.batch_id == 0 and is_connect(spark)):
@@ -251,28 +248,17 @@ class BatchMatcher:
             events = events._replace(
                 feeds=[one._replace(frame=one.frame.coalesce(1)) for one in events.feeds]
             )
-        options |= {
-            "ids": self.ids,
-            "owners": self.owners,
-            "room_bytes": self.room_bytes,
-            "strict": self.strict,
-        }
-        options |= {
-            "metadata": self.metadata,
-            "per_event": self.per_event,
-            "envelope": self.envelope,
-            "tally": True,
-        }
+        options |= {"room_bytes": self.room_bytes, "strict": self.strict, "envelope": self.envelope}
         notes = events.warnings + [left_out_note(invalid)] * bool(invalid)
         self._log_changes(notes, record.batch_id)
         if self.keyed is None:
-            result = match_input(events, generation, at_us=record.at_us, **options)
+            result = match_input(events, generation, self._shape(events), at_us=record.at_us, **options)
         else:
-            result, figures, state_bytes = self.keyed.alerts(
+            result, record = self.keyed.alerts(
                 events, generation, self._shape(events), record, checkpoint, **options
             )
-            notes, record = notes + figures, record._replace(state_bytes=state_bytes)
-            for text in figures:
+            notes += record.notes
+            for text in record.notes:
                 log.warning("micro-batch %d: %s", record.batch_id, text)
         handles = "handles" if self.per_event else "handle"
         result = result.withMetadata(handles, {})  # no one generation holds for the whole table

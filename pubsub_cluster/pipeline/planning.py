@@ -17,6 +17,7 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.pipeline.layers import Indexed, Layers, layers_of
 from pubsub_cluster.pipeline.matching.feeds import EventInput
 from pubsub_cluster.pipeline.matching.job import needs_of
+from pubsub_cluster.pipeline.matching.shape import Shape
 from pubsub_cluster.pipeline.outputs import inputs_of, with_inputs
 from pubsub_cluster.pipeline.rules.problems import (
     InvalidRule,
@@ -37,20 +38,18 @@ class Job(NamedTuple):
     def run(
         self,
         match: Callable[..., DataFrame],
+        shape: Shape,
         *,
         skip_invalid_rules: bool,
-        has_rejects: bool = True,
         **options: Any,
     ) -> DataFrame:
         """Call `match_input` or the like. Add a reject for each invalid rule, or raise if it has no place."""
         frame, invalid = self.events.feeds[0].frame, self.invalid
         if invalid and skip_invalid_rules:
             warn(left_out_note(invalid), SubscriptionWarning, may_raise=False)
-        elif invalid and (options.get("strict") or frame.isStreaming or not has_rejects):
+        elif invalid and (options.get("strict") or frame.isStreaming or shape.is_bare):
             raise invalid_rules_error(invalid)
-        elif not invalid:
-            self.events.check_columns()
-        result = match(self.events, self.rules, **options)
+        result = match(self.events, self.rules, shape, **options)
         if skip_invalid_rules or not invalid:
             return result
         rejected = reject_rows(invalid, result.schema, self.events.needs.keep.values(), frame.sparkSession)
@@ -61,8 +60,9 @@ def plan_job(rules: Indexed, read: Callable[[Layers], EventInput]) -> Job:
     """Bind rules to the types of an input. `read` returns the input with the columns that some rules need."""
     events = read(stored := layers_of(rules))
     # Only a job that publishes reads everything. The cluster matches again, and knows no columns.
-    types = None if events.needs.everything else events.types
-    typed, invalid = typed_rules(stored, types, events.feeds[0].frame.sparkSession)
+    types = events.types
+    is_untyped = events.needs.everything or (not types.types and types.zone == "UTC")
+    typed, invalid = typed_rules(stored, None if is_untyped else types, events.feeds[0].frame.sparkSession)
     if needs_of(typed, None, keyed=events.needs.keyed, clock=events.needs.clock).names != events.needs.names:
         events = read(typed)
     return Job(events, typed, invalid)

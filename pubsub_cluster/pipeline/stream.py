@@ -28,11 +28,12 @@ from pubsub_cluster.pipeline.batch import id_column
 from pubsub_cluster.pipeline.io.dates import with_dates
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.keyed.clock import StreamClock
 from pubsub_cluster.pipeline.keyed.job import KeyedAlerts
 from pubsub_cluster.pipeline.keyed.settings import keyed_settings
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
-from pubsub_cluster.pipeline.matching.feeds import frame_input
+from pubsub_cluster.pipeline.matching.feeds import frame_input, session_types
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.micro_batch import BatchMatcher
 from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
@@ -70,12 +71,13 @@ QueryFailed = StreamingQueryException
 """What `StreamingQuery.awaitTermination` raises when the stream has ended with an error."""
 
 EVERY_DEFAULT = "1 second"
+_WATERMARK_KEY = "spark.watermarkDelayMs"
 log = logging.getLogger("pubsub_cluster.pipeline")
 
 
 def match_stream(
     events: DataFrame,
-    layout: RuleSource,
+    rules: RuleSource,
     output: Output,
     checkpoint: str | Path,
     *,
@@ -107,7 +109,7 @@ def match_stream(
     key_ttl_s: float | None = None,
     notify_once: bool = False,
     order_ttl_s: float | None = None,
-    event_time: bool = False,
+    event_time: bool | None = None,
     hold_s: float | None = None,
     notify_new: bool = False,
     watch: str | Sequence[str] | None = None,
@@ -121,9 +123,9 @@ def match_stream(
     Parameters
     ----------
     events : DataFrame
-        A streaming DataFrame with a column for each attribute, and one with the events' ids. Its source must
-        be replayable, like files or Kafka.
-    layout : list, DataFrame, Engine, path, URI, RuleFiles, RuleTable or RunningCluster
+        A streaming DataFrame with a column for each attribute. Its source must be replayable, like files or
+        Kafka.
+    rules : list, DataFrame, Engine, path, URI, RuleFiles, RuleTable or RunningCluster
         The rules, or the output folder of `build`. A list, a DataFrame and an `Engine` are read once. Of the
         others, each micro-batch uses the rules that they have when it starts, and fails if it cannot read
         them.
@@ -143,7 +145,7 @@ def match_stream(
     files : object, optional
         From `arriving_files`: the rows of `events` name files. An Arrow schema stands for Parquet files.
     event_id : str or None
-        The column with the events' ids, which are integers or strings. With None, ids are made up.
+        As for `match_events`.
     json : str, optional
         A string column with one JSON object per event, used instead of attribute columns.
     envelope : str, optional
@@ -163,8 +165,8 @@ def match_stream(
     per_event : bool
         Write one row for each event that matched, with the rules in arrays.
     at_us : int or datetime, optional
-        The time for validity windows and cooldowns: microseconds since the epoch, or a `datetime` with a
-        zone. By default it is the start of each micro-batch.
+        The time of each micro-batch, and of all validity windows: microseconds since the epoch, or a
+        `datetime` with a zone.
     strict : bool
         Fail at an invalid rule or the first rejected event, before the micro-batch is committed.
     skip_invalid_rules : bool
@@ -178,8 +180,11 @@ def match_stream(
         would, and honours `clear_when`. Rows also have ``owner``, ``key``, ``state`` and ``sequence``.
     order_by : str, optional
         A time or version attribute. With a `key`, it is required unless the events come from Kafka.
-    cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, event_time, hold_s
-        With a `key`: as for `Client.queue_put`. `hold_s` needs `event_time`.
+    cooldown_s, repeat, notify_cleared, key_ttl_s, notify_once, order_ttl_s, hold_s
+        With a `key`: as for `Client.queue_put`. If `order_by` has times, they measure cooldowns, holds,
+        `key_ttl_s` and validity windows, as in a backtest.
+    event_time : bool, optional
+        With False, the start of each micro-batch is the time instead. The checkpoint remembers the choice.
     notify_new, watch
         Refused: only a cluster's queues have them.
 
@@ -213,12 +218,14 @@ def match_stream(
         raise CallerError(
             "JSON events have no fixed columns for `keep` to take", seen="*", remedy="Name the members."
         )
-    spark, inputs = events.sparkSession, [*inputs_of(events), *rule_paths(layout)]
+    spark, inputs = events.sparkSession, [*inputs_of(events), *rule_paths(rules)]
     if not query_id(locate_table(checkpoint, spark)):  # a checkpoint continues with the columns that it has
-        check_rule_columns(layout, spark, ids, owners)
+        check_rule_columns(rules, spark, ids, owners)
     ids = ids is None or ids
     order, keyed = order_of(events) if files is None else Order.NONE, None
+    clock = StreamClock.of(locate_table(checkpoint, spark), session_types([], spark).zone)
     if settings := keyed_settings(
+        default=clock.event_time,
         key=key,
         order_by=order_by,
         cooldown_s=cooldown_s,
@@ -232,20 +239,21 @@ def match_stream(
         notify_new=notify_new,
         watch=watch,
     ):
-        _check_keyed(spark, output, has_order=order is not Order.NONE or order_by is not None)
-        keyed = KeyedAlerts(settings, order, room_bytes)
+        _check_keyed(events, output, order, order_by)
+        clock = clock._replace(event_time=settings.event_time) if order_by else clock
+        keyed = KeyedAlerts(settings, order, room_bytes, clock, has_fixed_time=at is not None)
         ids = owners = True
         check_shared(checkpoint, spark)
         warn_of_missing_state(locate_table(checkpoint, spark))
     sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {}, keyed is not None)
     if files is None:
         [named], _ = with_dates([events], csv or ReadOptions())
-        event_id = id_column(named, event_id, keep)
+        event_id = id_column(named, event_id)
     watched = UNKNOWN_FOLDER if isinstance(files, pa.Schema) else files
     remove_torn_files(folder := locate_table(checkpoint, spark))
     syncer(folder)()  # it may be a fresh copy, or the last run may have been killed
-    rules = follow(
-        layout,
+    follower = follow(
+        rules,
         checkpoint,
         spark,
         to_cluster=cluster is not None,
@@ -254,7 +262,7 @@ def match_stream(
         has_columns=json is None if watched is None else watched.format != "ndjson",
     )
     matcher = BatchMatcher(
-        rules, absolute(checkpoint), sink, watched, order, keyed, syncer(folder, left_out=[RECORDS_DIR]),
+        follower, absolute(checkpoint), sink, watched, order, keyed, syncer(folder, left_out=[RECORDS_DIR]),
         event_id=event_id, json=json, at_us=at, ids=ids and cluster is None, owners=owners,
         room_bytes=room_bytes, tasks=tasks, drop=drop, csv=csv, strict=strict, keep=keep, metadata=metadata,
         per_event=per_event, envelope=envelope, forward_to=cluster, skip_invalid_rules=skip_invalid_rules,
@@ -269,6 +277,8 @@ def match_stream(
         )
     try:
         _check_start(matcher, events)
+        if keyed is not None:
+            clock.store(folder)
         writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
         query = (writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)).start()
     except BaseException:
@@ -280,17 +290,24 @@ def match_stream(
     return ClosingQuery(query, matcher.close, syncer(folder / "commits", folder), metrics)
 
 
-def _check_keyed(spark: SparkSession, output: Output, has_order: bool) -> None:
+def _check_keyed(events: DataFrame, output: Output, order: Order, order_by: str | None) -> None:
     if isinstance(output, RunningCluster):
         raise CallerError(
             "a stream with a `key` cannot publish to a cluster",
             remedy="Give another output, or give the key to a queue of the cluster.",
         )
-    if is_connect(spark):
+    if is_connect(events.sparkSession):
         raise CallerError(
             "a stream with a `key` cannot run under Spark Connect", remedy="Run it with spark-submit."
         )
-    if not has_order:
+    if any(one.name == order_by and _WATERMARK_KEY in one.metadata for one in events.schema):
+        raise CallerError(
+            "a stream with a `key` waits for no late event, so it cannot honour a watermark",
+            seen=order_by,
+            remedy="Remove `withWatermark`. If an earlier step needs it, "
+            f"end with .withMetadata({order_by!r}, {{}}).",
+        )
+    if order is Order.NONE and order_by is None:
         raise CallerError(
             "these events have no order, so a stream with a `key` needs `order_by`",
             remedy="Name a time or version attribute (--order-by). For your own DataFrame from Kafka, "
@@ -352,7 +369,7 @@ def arriving_files(
     folder: str | Path,
     *,
     kind: str = "parquet",
-    event_id: str = ID_COLUMN,
+    event_id: str | None = ID_COLUMN,
     files_max: int | None = None,
 ) -> tuple[DataFrame, dict[str, Any]]:
     """Return the events in files that arrive in a folder, as a stream for `match_stream`.
@@ -366,8 +383,8 @@ def arriving_files(
     kind : {"parquet", "ndjson", "orc", "csv", "json"}
         The stream's rows name files, and a damaged file is reported once among the rejects. ``json`` reads
         NDJSON too, but its rows are the events, id and ``_json``, for the caller to transform.
-    event_id : str
-        The event id column or field.
+    event_id : str or None
+        The event id column or field, as for `match_files`. Numbers begin again in each micro-batch.
     files_max : int, optional
         Maximum files per micro-batch; unlimited by default.
 
@@ -385,8 +402,6 @@ def arriving_files(
     watched = WatchedFolder(absolute(folder), "ndjson" if kind == "json" else kind)
     if watched.format not in FILE_NAMES:
         raise CallerError("unknown input format", seen=kind, limit=["json", *FILE_NAMES])
-    if not event_id:
-        raise CallerError("a stream cannot number the events in files", remedy="Name their id column.")
     existing = watched.existing(session)
     if existing.format in TABLE_FORMATS:
         require_connector(session, existing.format, "its package for Spark {version}")
@@ -394,8 +409,8 @@ def arriving_files(
         table = session.readStream.load(watched.path, existing.format, **limit)
         return with_inputs(table, [watched.path]), {"event_id": event_id}
     if kind == "json":
-        ids = F.get_json_object(JSON_COLUMN, f"$['{event_id}']").alias(event_id)
-        documents = watched.documents(session, files_max).select(ids, JSON_COLUMN)
+        ids = [F.get_json_object(JSON_COLUMN, f"$['{event_id}']").alias(event_id)] if event_id else []
+        documents = watched.documents(session, files_max).select(*ids, JSON_COLUMN)
         return with_inputs(documents, [watched.path]), {"event_id": event_id, "json": JSON_COLUMN}
     watched = watched._replace(notes=watched.check_names(existing))
     for text in watched.notes:

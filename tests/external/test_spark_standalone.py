@@ -24,7 +24,7 @@ from pubsub_cluster.pipeline import match
 spark = SparkSession.builder.getOrCreate()
 rules = [json.loads(line) for line in open("prepared/alerts/alerts.ndjson")]
 events = spark.read.parquet("prepared/events")
-events.transform(match, rules, ids=True, keep=["dest"]).write.parquet("transformed")
+events.transform(match, rules).withColumnRenamed("rule_id", "id").write.parquet("transformed")
 """
 
 

@@ -72,3 +72,43 @@ def told_in(rows):
         (-1 if row["event_id"] is None else int(row["event_id"]), row["id"], row["owner"], row["state"])
         for row in rows
     )
+
+
+START_S = 1_600_000_000
+WITH_GAPS = [
+    "x > 5", "x > 8", "x <= 1.5", "NOT (x > 4)", "s = 'b'", "x - celsius > 1", "x > celsius", "x IS NOT NULL",
+    "x > 3 AND celsius > 4", "x > 7 OR celsius > 7", "s = 'a' AND x > 2", "s = 'a' AND x > 7",
+    "s = 'a' OR x > 7", "celsius = 2 OR celsius > 7", "x / (celsius - 1) > 1", "x / (celsius - 2) > 1",
+    "ANY tags (@ = 'a')",
+]  # fmt: skip
+WITH_CLEAR_WHEN = {
+    "x >= 5": "x < 2.5", "x > 4": "x < celsius", "s != 'a'": "s = ''", "x > 2": "x IS NULL",
+    "x > 6": "x != 7", "x BETWEEN 2 AND 8": "s LIKE 'a*' AND celsius IN (1, 2, 3)",
+    "x > 1": "NOT (celsius >= 2)", "x > 3": "x - 0.1 * celsius <= 0.3", "celsius > 6": "x % 0.3 = 0",
+    "celsius > 5": "10 / (x - 0.6) > celsius",
+}  # fmt: skip
+
+
+def random_case(rng, count, now_s=START_S, is_tidy=False):
+    """Return rules, of which some begin or end among the events, and readings in the order of their times.
+
+    Unless `is_tidy`, `x` also has values that only JSON can have in one column.
+    """
+    events = []
+    for n in range(count):
+        now_s += rng.choice([0, 1, 2, 3, 3, 9, 14, 30 * (n % 7 == 0)])
+        x = rng.choice([rng.randrange(100) / 10, rng.randrange(10) / 10, rng.random() * 10, 5.0, 7.0])
+        others = [None] if is_tidy else [None, str(x), "N/A", [], [x], [x, 9], True, {"a": 1}, 2**70 + n]
+        event = {"event_id": n, "room": rng.choice([1, 1, 1, 2, 2, 3, None]), "time": now_s}
+        event |= {
+            "x": rng.choice(others) if rng.random() < 0.25 else x,
+            "s": rng.choice(["a", "b", "abc", None]),
+        }
+        events.append(event | {"celsius": rng.choice([*range(10), 9, 9, None]), "tags": rng.sample("abc", 2)})
+    rules = [random_rule(rng, f"r{n}") for n in range(8)]
+    for rule in rules[:4]:
+        first, last = sorted(rng.sample(sorted({one["time"] * 10**6 for one in events}), 2))
+        rule |= {"valid_from": first, "valid_until": last}
+    ends = [*dict.fromkeys(WITH_GAPS).items(), *WITH_CLEAR_WHEN.items()]
+    rules += [{"id": f"e{n}", "owner": "ann", "expr": a, "clear_when": b} for n, (a, b) in enumerate(ends)]
+    return rules, events

@@ -6,118 +6,112 @@ import warnings
 from datetime import UTC, date, datetime
 
 import pyarrow as pa
+import pyarrow.csv
 import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
-from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.cli.pipeline.command import pipeline
-from pubsub_cluster.pipeline import RunningCluster, match, match_events, match_files
-from pubsub_cluster.pipeline.keyed import pieces
-from pubsub_cluster.pipeline.keyed.event_rows import EventRows
-from pubsub_cluster.pipeline.keyed.replay import Replayer
-from pubsub_cluster.pipeline.layers import layers_of
-from pubsub_cluster.pipeline.matching.engine import engine_of
-from pubsub_cluster.pipeline.matching.event_clock import HORIZON_US, EventClock
-from pubsub_cluster.pipeline.matching.events import Events
-from pubsub_cluster.pipeline.matching.reporting import Reporter
-from pubsub_cluster.pipeline.rules import open_rules
-from pubsub_cluster.pipeline.storage.layouts import select_layers
-from pubsub_cluster.pipeline.timing import Timing
-from pubsub_cluster.protocol.batch.inputs import payload_of
-from tests.pipeline.alarm_history import History, random_rule, told_in
+from pubsub_cluster.pipeline import match, match_events, match_files
+from tests.pipeline.alarm_history import random_case
 from tests.pipeline.keyed_site import WARM, Site
-from tests.pipeline.keyed_tasks import DETAILS, INPUT, RESULT, Tasks
-from tests.support.scale import scaled
 
-START_S, DAY_S = 1_600_000_000, 86_400
-SETTINGS = [
-    {"notify_cleared": True},
-    {"key_ttl_s": 20},
-    {"cooldown_s": 40, "key_ttl_s": 15},
-    {"cooldown_s": 12, "repeat": True, "key_ttl_s": 30},
-    {"notify_once": True, "key_ttl_s": 20},
-    {"hold_s": 4, "event_time": True, "notify_cleared": True},
-    {"hold_s": 3, "cooldown_s": 20, "event_time": True, "notify_cleared": True, "key_ttl_s": 20},
-    {"cooldown_s": 15, "notify_cleared": True, "key_ttl_s": 25},
-]
+DAY_S = 86_400
 ROOMS = {"key": "room", "order_by": "time"}
 DECEMBER = {"id": "december", "expr": "price > 1", "valid_from": "2020-12-01", "valid_until": "2020-12-15"}
 
 
-def random_case(rng, count, now_s=START_S):
-    """Return rules, of which some begin or end among the events, and readings in the order of their times."""
-    events = []
-    for n in range(count):
-        now_s += rng.choice([0, 1, 2, 3, 3, 9, 14]) + 40 * DAY_S * (rng.random() < 0.02)
-        reading = {"celsius": rng.choice([*range(10), 9, 9, None]), "tags": rng.sample("abc", 2)}
-        events.append({"event_id": n, "room": rng.choice([1, 1, 1, 2, 2, 3, None]), "time": now_s} | reading)
-    rules = [random_rule(rng, f"r{n}") for n in range(10)]
-    for rule in rules[:3]:
-        first, last = sorted(rng.sample(sorted({one["time"] * 10**6 for one in events}), 2))
-        rule |= {"valid_from": first, "valid_until": last}
-    return rules, events
-
-
-def replayed(spark, rules, events, **settings):
-    """Run the two tasks of a backtest in this process."""
-    settings, clock = Timing.of(None, **settings).settings, EventClock("time", rules.schema, 0)
-    [selection], table = select_layers(spark, rules, [(0,)]), pa.Table.from_pylist(events)
-    engine, piece = engine_of(selection), Events(payload_of(table), table["event_id"].chunk(0))
-    found = clock.admit(engine, piece.payload, engine.match(piece.payload, None))
-    rows = pa.table(EventRows(settings, HORIZON_US)(piece, found, table["event_id"].to_numpy())).to_pylist()
-    batches = pa.Table.from_pylist(rows, INPUT).sort_by("__psc_bucket").to_batches(7)
-    replayer = Replayer(
-        settings, selection, RESULT, DETAILS, rules.limits, HORIZON_US, clock=clock, reporter=Reporter(None)
-    )
-    return [
-        row | one for batch in replayer(batches) for row in batch.to_pylist() for one in row["__psc_alerts"]
-    ]
-
-
-@pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")
-@pytest.mark.parametrize("seed", range(scaled(1, at_least=1)))
-def test_it_equals_a_stream_and_a_queue_that_get_each_event_at_its_time(spark, monkeypatch, seed):
-    rng, now_s = random.Random(seed), START_S
-    with Cluster(shards=1, replicas=1, pin=False, injected_clock=True) as cluster:
-        for number, settings in enumerate(ROOMS | one for one in SETTINGS):
-            rules, events = random_case(rng, 120, now_s)
-            layers, stream = layers_of(open_rules(rules, spark)), Tasks(spark, **settings)
-            for event in events:
-                stream.run(layers, [event], (now_s := event["time"]) * 10**6)
-            assert len(expected := told_in(stream.rows)) > 10
-            for size_bytes in 1 << 20, 600:
-                monkeypatch.setattr(pieces, "PIECE_SIZE_BYTES", size_bytes)
-                assert told_in(replayed(spark, layers, events, **settings)) == expected, settings
-            if stream.settings.holds and not stream.settings.event_time:
-                continue  # the queue would use a timer
-            with RunningCluster(cluster.data_dir, tenant=f"t{number}").client() as client:
-                queue = History(client, rng, rule_count=0, **settings)
-                client.subscribe_many(rules)
-                for event in events:
-                    queue.publish([event], at=event["time"] * 10**6)
-            assert queue.told == expected, settings
+ALARMS = ROOMS | {"hold_s": 3, "cooldown_s": 9, "notify_cleared": True}
 
 
 @pytest.mark.filterwarnings("ignore::pubsub_cluster.PubSubWarning")
-def test_its_rows_are_those_of_a_stream_however_the_events_are_partitioned(spark, tmp_path):
-    rules, events = random_case(rng := random.Random(1), 120)
-    rules, events = rules[3:], [one for one in events if one["room"] and one["time"] < START_S + DAY_S]
-    options = ROOMS | SETTINGS[5] | {"cooldown_s": 9, "keep": ["celsius"], "metadata": True}
+def test_every_entrance_gives_the_rows_of_a_stream_that_catches_up(spark, tmp_path):
+    rules, events = random_case(rng := random.Random(1), 150, is_tidy=True)
+    rules = [one for one in rules if "tags" not in str(one)]
+    events = [{name: one[name] for name in one if name != "tags"} for one in events if one["room"]]
+    options = ALARMS | {"key_ttl_s": 25, "keep": ["celsius"], "metadata": True}
     site = Site(spark, tmp_path, rules, **options)
     events = site.add(events)
     site.start(once=True).awaitTermination()
     expected = sorted(site.rows(), key=lambda row: (row["event_id"], row["id"]))
     rng.shuffle(events)
-    frame = spark.createDataFrame(
-        events, "event_id long, room long, time long, celsius long, tags array<string>"
+    frame = spark.createDataFrame(table := pa.Table.from_pylist(events)).selectExpr("*", "unhex('ff') hash")
+    found = match_events(frame.repartition(3), site.rules, **options).orderBy("event_id", "id").collect()
+    assert len(expected) > 50 and [row.asDict() for row in found] == expected
+
+    (tmp_path / "events.ndjson").write_text("\n".join([*map(json.dumps, events), "{"]))
+    pyarrow.csv.write_csv(table, tmp_path / "events.csv")
+    as_text = frame.withColumn("time", frame.time.cast("timestamp").cast("string"))
+    options, names = options | {"keep": ()}, ["event_id", "id", "key", "state", "sequence"]
+    files = [
+        match_files(spark, [str(tmp_path / f"events.{kind}")], site.rules, **options)
+        for kind in ("ndjson", "csv")
+    ]
+    for result, reject_count in zip(
+        [*files, match_events(as_text, site.rules, **options)], (1, 0, 0), strict=True
+    ):
+        rows = result.collect()
+        found = sorted(
+            (int(row.event_id), *map(row.__getitem__, names[1:])) for row in rows if not row.reject
+        )
+        assert found == [tuple(map(row.get, names)) for row in expected]
+        assert len(rows) - len(found) == reject_count
+
+
+FEED = """
+    SELECT * FROM VALUES (1, 'drops', 150, 'insert', 1L), (2, 'sold', 70, 'insert', 1L),
+    (3, 'rewritten', 60, 'insert', 1L), (4, 'drops', 80, 'update_postimage', 2L),
+    (5, 'drops', 150, 'update_preimage', 2L), (6, 'rewritten', 50, 'insert', 2L),
+    (7, 'rewritten', 60, 'delete', 2L), (8, 'sold', 70, 'delete', 3L)
+    AS t(event_id, sku, price, _change_type, _commit_version)
+"""
+
+
+def test_a_change_feed_has_no_old_images_and_a_deletion_ends_its_alerts(spark, tmp_path):
+    rules = [{"id": "cheap", "expr": "price < 100", "clear_when": "price > 120"}]
+    options = {"key": "sku", "order_by": "_commit_version", "notify_cleared": True}
+    site = Site(spark, tmp_path, rules, **options)
+    site.add([{"event_id": 0, "sku": "other", "price": 500, "_change_type": "insert", "_commit_version": 0}])
+    site.add((feed := spark.sql(FEED)).toArrow().to_pylist())
+    site.start(once=True).awaitTermination()
+    expected = [(2, "matched"), (3, "matched"), (4, "matched"), (8, "cleared")]
+    assert sorted((row["event_id"], row["state"]) for row in site.rows()) == expected
+    assert sorted(map(tuple, match(feed, rules, **options).select("event_id", "state").collect())) == expected
+    documents = feed.where("event_id NOT IN (6, 7)").selectExpr("event_id", "to_json(struct(*)) body")
+    found = match(documents, rules, json="body", **options).select("event_id", "state")
+    assert sorted(map(tuple, found.collect())) == expected
+
+
+def test_an_invalid_value_concerns_only_the_rules_that_name_it(spark, tmp_path):
+    notes = ["ok", "x" * (DEFAULT_LIMITS.string_size_bytes_max + 1), "no"]
+    rules = [WARM, {"id": "noted", "expr": "note = 'ok'", "clear_when": "NOT note = 'ok'"}]
+    rules.append({"id": "present", "expr": "note IS NOT NULL"})
+    site = Site(spark, tmp_path, rules, **ALARMS | {"hold_s": None, "cooldown_s": None})
+    events = site.add([{"room": 1, "time": n, "celsius": [9, 5, 5][n], "note": notes[n]} for n in range(3)])
+    site.start(once=True).awaitTermination()
+    frame = spark.createDataFrame(pa.Table.from_pylist(events))
+    rows = [row.asDict() for row in match_events(frame, site.rules, **site.options).collect()]
+    expected = [(0, name, "matched") for name in ("noted", "present", "warm")]
+    expected += [(1, "warm", "cleared"), (2, "noted", "cleared")]
+    for found in site.rows(), [row for row in rows if not row["reject"]]:
+        assert sorted((row["event_id"], row["id"], row["state"]) for row in found) == expected
+    assert [json.loads(row["reject"])["first"] for row in rows if row["reject"]] == ["1"]
+
+
+def test_it_keeps_columns_of_any_type_and_name_and_forgets_no_key(spark):
+    events = spark.sql(
+        "SELECT 7 id, 'OR' state, add_months('2026-01-01', int(id)) time, 12 celsius, parse_json('[1]') v, "
+        "collate('a', 'UTF8_LCASE') c, INTERVAL 1 DAY i, map(1, X'00') m, 1.5 `a.b` FROM range(6)"
     )
-    frame = frame.selectExpr("*", "unhex('ff') row_hash").repartition(3)
-    found = match_events(frame, site.rules, **options).orderBy("event_id", "id").collect()
-    assert len(expected) > 10 and [row.asDict() for row in found] == expected
+    found = match(events, [WARM], key="id", order_by="time")
+    own = [one.replace("state", "event_state") for one in events.columns]
+    assert found.columns == [*own, "rule_id", "key", "state", "sequence"]
+    assert [one.dataType for one in found.schema][: len(own)] == [one.dataType for one in events.schema]
+    assert repr(list(map(tuple, found.collect()))) == repr([(*events.first(), "warm", "7", "matched", 0)])
 
 
 def readings(spark):
@@ -181,7 +175,6 @@ def test_a_stream_is_refused(spark):
         match(
             spark.readStream.format("rate").load(),
             ["value > 1"],
-            event_id="value",
             key="value",
             order_by="timestamp",
         )

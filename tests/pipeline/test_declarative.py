@@ -42,7 +42,7 @@ def declared_alerts():
 
 @dp.table
 def declared_stream():
-    return match(spark.readStream.table("declared_orders"), WINDOWS, per_event=True, at_us="placed")
+    return match(spark.readStream.table("declared_orders"), WINDOWS, keep=["event_id"], at_us="placed")
 """
 
 
@@ -63,12 +63,12 @@ def test_match_defines_a_materialized_view_and_a_streaming_table(spark, connect_
     assert "Read it outside the function" in done.stdout
     alerts = spark.table("declared_alerts")
     assert alerts.columns == [
-        "event_id", "handle", "id", "owner", "metadata", "price", "placed", "buyer", "country", "sum",
+        "event_id", "price", "placed", "buyer", "country", "sum", "rule_id", "owner", "metadata",
     ]  # fmt: skip
-    assert sorted(map(tuple, alerts.select("event_id", "id", "owner", "metadata", "sum").collect())) == [
+    assert sorted(map(tuple, alerts.select("event_id", "rule_id", "owner", "metadata", "sum").collect())) == [
         (0, "padded", "default", None, 0),
         (1, "noon", "default", None, 10),
         (3, "expensive", "ann", '{"mail":true}', 30),
         (4, "expensive", "ann", '{"mail":true}', 40),
     ]
-    assert sorted(map(tuple, spark.table("declared_stream").collect())) == [(3, [1]), (4, [1, 2])]
+    assert sorted(map(tuple, spark.table("declared_stream").collect())) == [(3, "s1"), (4, "s1"), (4, "s2")]

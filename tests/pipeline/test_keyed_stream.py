@@ -174,14 +174,14 @@ def test_state_survives_a_restart_and_a_replay(spark, tmp_path):
     for name in ("1", ".1.crc"):
         (tmp_path / "state/commits" / name).unlink()
     run()
-    rows = pq.read_table(tmp_path / "out").sort_by([("event_id", "ascending")]).to_pylist()
+    *rows, late = pq.read_table(tmp_path / "out").sort_by([("event_id", "ascending")]).to_pylist()
     assert [(row["key"], row["owner"], row["state"], row["a.b"], row["sequence"]) for row in rows] == [
         ("1", "duty", "matched", 9, 1),
         ("1", "duty", "cleared", 5, 2),
         ("1", "duty", "matched", 12, 3),
     ]
     record = read_batch(tmp_path / "state", 1)
-    assert (record.events, record.matches) == (5, 2) and "1 event(s) were older" in record.notes[0]
+    assert (record.events, record.matches, record.late_events) == (5, 2, 1) and "late" in late["reject"]
     assert (
         record.state_bytes
         == sum(one.stat().st_size for one in tmp_path.glob("state/*/alerts-2/1/*/part-*"))
@@ -266,7 +266,7 @@ def test_options_that_cannot_work_are_refused(spark, tmp_path):
         ({"order_by": "time"}, "needs a `key`"),
         ({"cooldown_s": 5}, "needs a `key`"),
         ({"key": "room", "cooldown_s": -1}, "cooldown_s"),
-        ({"key": "room", "hold_s": 5}, "needs `event_time`"),
+        ({"key": "room", "hold_s": 5}, "needs the times"),
     ]:
         with pytest.raises(CallerError, match=text):
             match_stream(events, [WARM], tmp_path / "out", tmp_path / "state", **options, **given)

@@ -112,7 +112,7 @@ def test_tables_written_by_spark_match_in_every_format(spark: SparkSession, tmp_
     paths = dict.fromkeys(["country", "user.name", "items.sku", "labels.env", "note"], "string")
     schema = declare(**paths, acct="integer", ts="timestamp", live="boolean")
     made = prepare_events(spark, [str(tmp_path / "parquet")], schema, str(tmp_path / "prepared"))
-    assert matched(spark, made.events, layout) == expected
+    assert matched(spark, made.events, layout) == (expected[0], [("", 0)])  # `labels.k` has no column
 
 
 def test_variants_and_the_legacy_calendar_are_left_to_spark(spark: SparkSession, tmp_path: Path) -> None:
@@ -122,12 +122,12 @@ def test_variants_and_the_legacy_calendar_are_left_to_spark(spark: SparkSession,
         spark.sql("select 1 event_id, date '1000-01-01' day").write.parquet(str(tmp_path / "old"))
     finally:
         spark.conf.unset("spark.sql.parquet.datetimeRebaseModeInWrite")
-    assert matched(spark, tmp_path / "old", layout) == ([(1, "old")], [])
+    assert matched(spark, tmp_path / "old", layout) == ([(1, "old")], [("", 0)])
     if not spark.version.startswith("3."):
         spark.sql("""select 1 event_id, parse_json('{"a": [{"b": 2}]}') v""").write.parquet(
             str(tmp_path / "v")
         )
-        assert matched(spark, tmp_path / "v", layout) == ([(1, "variant")], [])
+        assert matched(spark, tmp_path / "v", layout) == ([(1, "variant")], [("", 0)])
 
 
 @pytest.mark.parametrize("route", ROUTES)
@@ -178,13 +178,19 @@ def test_input_listing_skips_uncommitted_files_and_refuses_unreadable_paths(
 def test_only_declared_columns_refuse_an_event_and_only_once(spark: SparkSession, tmp_path: Path) -> None:
     layout = layout_of(tmp_path, BASIC, declare(seats="integer"), parts=2)
     path, room = tmp_path / "a.parquet", explain(layout).layout_bytes * 2 // 3
-    put(path, event_id=[1, 2, 3], country=["DE"] * 3, seats=[None, "many", None], x=[0.0, 0.0, float("nan")])
+    put(
+        path,
+        event_id=[1, 2, 3],
+        country=["DE"] * 3,
+        seats=[None, "many", None],
+        amount=[0.0, 0.0, float("nan")],
+    )
     for route in ROUTES:
         assert matched(spark, path, layout, route=route, room_bytes=room) == (
             [(1, "de"), (3, "de")],
             [("a.parquet", 1)],
         )
-    frame = spark.range(0, 16, 1, 16).selectExpr("id event_id", "id amount")
+    frame = spark.range(0, 16, 1, 16).selectExpr("id event_id", "id amount", "'DE' country")
     assert match_events(frame, layout, room_bytes=room).rdd.getNumPartitions() == 32
 
 
@@ -206,7 +212,7 @@ def test_the_command_explains_and_reports(spark: SparkSession, tmp_path: Path) -
     assert "route: direct, because it is local Parquet" in output and "without column: country" in output
     command += ["--output", str(tmp_path / "out")]
     done = CliRunner().invoke(cli, [*command, str(tmp_path / "a.parquet")])
-    assert done.exit_code == 0 and "have no column: country" in done.stderr
+    assert done.exit_code == 1 and "no column holds `country`" in done.stderr
     put(
         tmp_path / "lines/a.ndjson.gz",
         gzip.compress(b'{"event_id":"a","country":"DE"}\n\n{"country":"DE"}\n{'),
@@ -216,8 +222,8 @@ def test_the_command_explains_and_reports(spark: SparkSession, tmp_path: Path) -
     summary = json.loads(done.stdout)
     assert (done.exit_code, summary["matches"], summary["rejected_rows"], summary["route"]) == (
         1,
-        1,
         2,
+        1,
         "spark",
     )
     assert {"the event has no id", "the file cannot be read"} < {one["reason"] for one in summary["rejects"]}

@@ -79,17 +79,19 @@ def test_every_input_route_agrees_with_the_naive_matcher(spark: SparkSession, pl
     expected = naive_pairs()
     assert len(expected) > 12
     frame = spark.read.parquet(str(place / "events"))
-    assert pairs(match_events(frame, place / "layout", ids=True)) == expected
+    assert pairs(match_events(frame, place / "layout")) == expected
     small = explain(place / "layout").layout_bytes * 2 // 3
     assert len(explain(place / "layout", small).bundles) == 2
-    assert pairs(match_events(frame, place / "layout", ids=True, room_bytes=small)) == expected
-    from_files = match_files(spark, [str(place / "events")], place / "layout", ids=True, room_bytes=small)
+    assert pairs(match_events(frame, place / "layout", room_bytes=small)) == expected
+    from_files = match_files(spark, [str(place / "events")], place / "layout", room_bytes=small)
     assert pairs(from_files) == expected
     texts = [(event["event_id"], json.dumps({**event, "event_id": None})) for event in EVENTS]
     documents = spark.createDataFrame(texts, "event_id long, body string")
-    assert pairs(match_events(documents, place / "layout", ids=True, json="body")) == expected
-    rows = match(frame, place / "layout", owners=True).where("owner = 'ann'").collect()
+    assert pairs(match_events(documents, place / "layout", json="body")) == expected
+    rows = match(frame, place / "layout", ids=False, owners=True).where("owner = 'ann'").collect()
     assert {row["handle"] for row in rows} == {1, 3}
+    found = match(frame, place / "layout", room_bytes=small).select("event_id", "rule_id")
+    assert sorted(map(tuple, found.collect())) == expected
 
 
 def test_deferred_predicates_and_computed_attributes_agree(spark: SparkSession, tmp_path: Path) -> None:
@@ -98,7 +100,7 @@ def test_deferred_predicates_and_computed_attributes_agree(spark: SparkSession, 
     assert_has_every_method(*map_part(made.paths[0]))
     columns = {name: [event.get(name) for event in events] for name in set().union(*events)}
     pq.write_table(pa.table({"event_id": range(len(events)), **columns}), tmp_path / "events.parquet")
-    found = match_events(spark.read.parquet(str(tmp_path / "events.parquet")), tmp_path / "layout", ids=True)
+    found = match_events(spark.read.parquet(str(tmp_path / "events.parquet")), tmp_path / "layout")
     answers = enumerate(naive_matches(rules, events))
     assert pairs(found) == [(at, name) for at, names in answers for name in names]
 
@@ -107,7 +109,7 @@ def test_deferred_predicates_and_computed_attributes_agree(spark: SparkSession, 
 def test_matches_and_rejects_are_written_separately(spark: SparkSession, place: Path, tmp_path: Path) -> None:
     (place / "events" / "c.parquet").write_bytes(b"PAR1 and nothing else")
     try:
-        result = match_files(spark, [str(place / "events")], place / "layout", ids=True)
+        result = match_files(spark, [str(place / "events")], place / "layout")
         summary = write_result(result, tmp_path / "out")
     finally:
         (place / "events" / "c.parquet").unlink()
@@ -117,9 +119,7 @@ def test_matches_and_rejects_are_written_separately(spark: SparkSession, place: 
     assert pairs(written) == naive_pairs()
     spark.conf.set("spark.sql.sources.partitionOverwriteMode", "dynamic")
     try:
-        again = write_result(
-            match_files(spark, [str(place / "events")], place / "layout", ids=True), tmp_path / "out"
-        )
+        again = write_result(match_files(spark, [str(place / "events")], place / "layout"), tmp_path / "out")
     finally:
         spark.conf.unset("spark.sql.sources.partitionOverwriteMode")
     assert not again["rejects"] and not (tmp_path / "out" / "outcome=reject").exists()
@@ -147,7 +147,7 @@ def test_killed_worker_does_not_change_the_result(spark: SparkSession, place: Pa
             yield batch
 
     frame = spark.read.parquet(str(place / "events"))
-    result = match_events(frame.mapInArrow(kill_once, frame.schema), place / "layout", ids=True)
+    result = match_events(frame.mapInArrow(kill_once, frame.schema), place / "layout")
     assert pairs(result) == naive_pairs() and os.path.exists(mark)
 
 
@@ -161,22 +161,22 @@ def test_decimals_and_floats_meet_their_thresholds(spark: SparkSession) -> None:
 def test_times_in_json_agree_with_the_naive_matcher(spark: SparkSession) -> None:
     items, events, expected = times.workload(3, is_flat=True)
     frame = spark.createDataFrame(list(enumerate(map(json.dumps, events))), "event_id long, body string")
-    found = pairs(match(frame, items, ids=True, json="body"))
+    found = pairs(match_events(frame, items, json="body"))
     assert found == [(at, id) for at, ids in enumerate(expected) for id in ids]
 
 
 def test_time_columns_are_compared_as_instants(spark: SparkSession) -> None:
     frame = spark.sql("SELECT 1 event_id, TIMESTAMP '2026-03-05 10:00:00.5Z' ts, DATE '2026-03-05' day")
     rules = ["ts > '2026-03-05T11:00+01:00'", "ts < TIMESTAMP '2026-03-05 10:00:01'", "day < `ts`"]
-    assert matches(match(frame, [{"expr": one} for one in rules])).count() == len(rules)
+    assert match(frame, rules).count() == len(rules)
 
 
 def test_invalid_input_is_refused_early(spark: SparkSession, place: Path) -> None:
     frame = spark.read.parquet(str(place / "events"))
     with pytest.raises(CallerError, match="event id column is missing"):
-        match_events(frame.drop("event_id"), place / "layout")
-    with pytest.raises(CallerError, match="no event column matches"):
-        match_events(frame.select("event_id"), place / "layout")
+        match_events(frame, place / "layout", event_id="number")
+    with pytest.raises(CallerError, match="no column holds"):
+        match(frame.select("event_id"), place / "layout")
     with pytest.raises(CallerError, match="has an unsupported type"):
         match_events(frame, place / "layout", event_id="price")
     with pytest.raises(CallerError, match="cannot be found"):

@@ -36,19 +36,19 @@ def layout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def pairs(result: DataFrame) -> list[tuple[int, str]]:
-    return sorted((row["event_id"], row["id"]) for row in result.collect())
+    return sorted((row.event_id, row.id) for row in result.withColumnRenamed("rule_id", "id").collect())
 
 
 def test_match_reads_only_named_columns_and_fails_for_a_reject(spark: SparkSession) -> None:
     events = spark.sql(
         "SELECT *, 52.5D lat, 13.4D lon, 9D fare, 2D tip, double('NaN') unrelated "
-        "FROM VALUES (1, array(75D)), (2, array_repeat(75D, 1100000)), (null, array(75D)) "
+        "FROM VALUES (1, array(75D)), (2, array_repeat(75D, 1100000)), (3, array(5D)) "
         "AS t(event_id, delay)"
     ).coalesce(1)
-    with pytest.raises(Exception, match=r"rejected input.*first '2'.*strict=False"):
+    with pytest.raises(Exception, match=r"rejected input.*too many entries.*strict=False"):
         events.transform(match, "layout").collect()
     found = pairs(events.transform(match, "layout", ids=True, strict=False))
-    assert found == [(1, "late"), (1, "near"), (1, "sum"), (2, "near"), (2, "sum")]
+    assert found == [(1, "late"), (1, "near"), (1, "sum"), (2, "near"), (2, "sum"), (3, "near"), (3, "sum")]
 
 
 def test_an_area_matches_the_points_of_a_struct_column(spark: SparkSession) -> None:
@@ -64,13 +64,14 @@ def test_an_unnamed_csv_column_rejects_nothing(spark: SparkSession) -> None:
     Path("a.csv").write_text(
         f"event_id,delay,note\n1,75,{'x' * (DEFAULT_LIMITS.string_size_bytes_max + 1)}\n"
     )
-    assert pairs(match_files(spark, ["a.csv"], "layout", ids=True)) == [("1", "late")]
+    assert pairs(match_files(spark, ["a.csv"], RULES[:1])) == [("1", "late")]
 
 
 @pytest.mark.usefixtures("spark")
 @pytest.mark.parametrize("command", ["match in", "stream in --checkpoint checkpoint --once"])
 def test_a_strict_command_fails_and_writes_no_rows(command: str) -> None:
     Path("in").mkdir()
+    write_folder(Path("layout"), RULES[:1])
     pq.write_table(pa.table({"event_id": [1, 2], "delay": [[75.0], [75.0] * 1_100_000]}), "in/a.parquet")
     done = CliRunner().invoke(pipeline, f"{command} --layout layout --output out --strict")
     assert "a strict job has rejected input" in str(done.exception) and "first '2'" in str(done.exception)

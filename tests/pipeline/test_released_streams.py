@@ -45,7 +45,7 @@ def test_released_stream_replays_with_its_rules_and_continues(version, tmp_path,
     for _ in range(2):  # the first run may end after the replay
         done = CliRunner().invoke(cli, stream_command(folder, recorded["has_rules"]))
         assert done.exit_code == 0, done.output
-    rows = spark.read.parquet(str(folder / "output")).collect()
+    rows = spark.read.parquet(str(folder / "output")).where("outcome = 'match'").collect()
     later = "newer" if recorded["has_rules"] else "cheap"
     assert sorted((int(row["event_id"]), row["id"]) for row in rows) == [(1, "cheap"), (2, later)]
 
@@ -57,7 +57,7 @@ def test_released_keyed_stream_continues_its_alarms(version, has_record, tmp_pat
         max(folder.glob("checkpoint/*/batch-*.json")).unlink()
     late, duplicate, clearing = reading(1, 5, 0), reading(1, 11, 10), reading(2, 11, 5)
     run_keyed_stream(folder, "third", [late, duplicate, clearing])
-    rows = spark.read.parquet(str(folder / "output")).collect()
+    rows = spark.read.parquet(str(folder / "output")).where("outcome = 'match'").collect()
     expected = [(110, "matched"), (210, "matched"), (211, "cleared")]
     assert sorted((int(row["event_id"]), row["state"]) for row in rows) == expected
 
@@ -66,6 +66,6 @@ def test_released_keyed_stream_continues_its_alarms(version, has_record, tmp_pat
 def test_released_stream_continues_its_holds_and_cooldowns(version, tmp_path, spark: SparkSession):
     folder = unpack_stream(version, "timed-stream", tmp_path)
     run_keyed_stream(folder, "second", timed.LATER_READINGS, *timed.STREAM_OPTIONS)
-    rows = spark.read.parquet(str(folder / "output")).collect()
+    rows = spark.read.parquet(str(folder / "output")).where("outcome = 'match'").collect()
     found = sorted((int(row["event_id"]), row["state"]) for row in rows)
     assert found == sorted(timed.MESSAGES + timed.LATER_MESSAGES)

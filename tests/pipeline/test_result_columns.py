@@ -23,7 +23,7 @@ from tests.support.layout_folders import build_folder
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
-from pubsub_cluster.pipeline import match, match_events, match_files
+from pubsub_cluster.pipeline import match_events, match_files
 from pubsub_cluster.pipeline.matching.documents import members_as_text
 from pubsub_cluster.pipeline.results import matches, rejects
 
@@ -123,7 +123,7 @@ def test_kept_columns_keep_their_types_and_need_no_event_id(spark, request):
     build_folder(Path("all"), always)
     spark.conf.set("spark.sql.session.timeZone", "Asia/Tokyo")
     request.addfinalizer(lambda: spark.conf.set("spark.sql.session.timeZone", zone))
-    result = events.transform(match, "all", keep=[*names, "seller.name"])
+    result = matches(match_events(events, "all", keep=[*names, "seller.name"], ids=False))
     assert result.dtypes[2:-1] == [(name, kind.replace("void", "string")) for name, kind in events.dtypes[1:]]
     first, second = result.collect()
     assert first.event_id != second.event_id and first["seller.name"] == "ann"
@@ -144,7 +144,7 @@ def test_kept_columns_keep_their_types_and_need_no_event_id(spark, request):
 )
 def test_unusable_options_are_refused_before_the_job(spark, options, message):
     with pytest.raises(CallerError, match=message):
-        match(spark.sql("SELECT 1 event_id, 'k' kind, 'x' id"), "layout", **options)
+        match_events(spark.sql("SELECT 1 event_id, 'k' kind, 'x' id"), "layout", **options)
 
 
 def test_envelopes_give_the_events_of_read_events(spark):
@@ -187,15 +187,17 @@ def test_an_sns_message_is_reported_unless_it_is_opened(spark):
 def test_the_first_example_of_the_guide_runs(spark, capsys):
     guide = (Path(__file__).parents[2] / "docs/guides/spark.md").read_text()
     example = guide.split("```python\n")[1].partition("```")[0]
-    names = {}
-    exec(example, names)
-    assert "|cheap-bike|Kids bike|" in capsys.readouterr().out and names["alerts"].count() == 1
+    exec(example, {})
+    assert "|Kids bike|   80|cheap-bike|" in (shown := capsys.readouterr().out) and "Road" not in shown
 
 
 def test_rules_from_a_list_have_their_metadata(spark):
     events = spark.sql("SELECT 1 event_id, 5 price")
     rules = [{"expr": "price > 1", "metadata": {"to": "ann"}}, "price > 2"]
-    assert match(events, rules, metadata=True, per_event=True).first().metadata == ['{"to":"ann"}', None]
+    assert match_events(events, rules, metadata=True, per_event=True).first().metadata == [
+        '{"to":"ann"}',
+        None,
+    ]
 
 
 def test_a_kept_path_finds_dotted_names_and_the_members_of_arrays():

@@ -120,7 +120,7 @@ def test_a_handle_that_could_be_taken_for_the_id_gives_a_warning(spark, events):
 
     rules = spark.sql("SELECT 7 ID, 'price > 1' expr, 'ann' owner, 3 user_id")
     with pytest.warns(PubSubWarning, match="`handle` is not the rules' `id`"):
-        match(events, rules)
+        match(events, rules, ids=False)
     with warnings.catch_warnings(record=True) as told:
         warnings.simplefilter("always")
         match(events, rules, ids=True)
@@ -135,4 +135,4 @@ def test_build_counts_the_columns_of_its_events_as_declared(spark, tmp_path):
     with pytest.warns(SubscriptionWarning, match="1 of the rows were refused"):
         built = build(rules, tmp_path / "layout", events=events)
     assert built.subscriptions == 1
-    assert [(row.event_id, row.id) for row in match(events, built, ids=True).collect()] == [(1, "same")]
+    assert [(row.event_id, row.rule_id) for row in match(events, built).collect()] == [(1, "same")]

@@ -23,7 +23,7 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.cli.pipeline.rule_options import schema_of_rules
-from pubsub_cluster.pipeline.batch import match
+from pubsub_cluster.pipeline.batch import match, match_events
 from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 from pubsub_cluster.pipeline.reading.frames import read_subscriptions
 from pubsub_cluster.pipeline.reading.sources import read_rules, source_of, table_of
@@ -69,7 +69,7 @@ def test_every_source_matches_like_an_engine(spark: SparkSession, tmp_path: Path
     sources = [engine, tmp_path / "saved", rules, file, file.parent, tmp_path / "table", frame]
     pq.write_table(pa.Table.from_pylist(EVENTS), tmp_path / "events.parquet")
     events = spark.read.parquet(str(tmp_path / "events.parquet"))
-    results = [events.transform(match, source, ids=True, owners=True) for source in sources]
+    results = [match_events(events, source, owners=True, strict=True) for source in sources]
     described = [(one["event_id"], engine.describe(id)) for one in EVENTS for id in engine.match(one)]
     assert described
     for source, result in zip(sources, results, strict=True):

@@ -197,10 +197,10 @@ def test_command_reports_each_micro_batch(spark: SparkSession, tmp_path: Path) -
     reported = [json.loads(line) for line in done.stdout.splitlines()]
     assert done.exit_code == 1 and "b.json: 1 rows" in done.stderr, done.output
     assert [(one["batch_id"], one["events"], one["matches"], one["rejected_rows"]) for one in reported] == [
-        (0, 5, 2, 2)
+        (0, 5, 3, 1)
     ]
     rows = spark.read.parquet(str(tmp_path / "output")).where("outcome = 'match'").collect()
-    assert sorted((row["event_id"], row["handle"]) for row in rows) == [("x", 1), ("z", 2)]
+    assert {(row["event_id"], row["handle"]) for row in rows} == {("x", 1), ("z", 2), (None, 1)}
     assert {row["generation"] for row in rows} == {1}
     (tmp_path / "layout" / "current.json").write_text("{}")
     (tmp_path / "events" / "c.json").write_text('{"event_id": "w", "price": 1}\n')

@@ -104,7 +104,7 @@ def test_a_stream_outlasts_rules_that_name_none_of_its_columns(spark, tmp_path):
 
     query = match_stream(events.parquet(str(tmp_path / "in")), "rules.ndjson", take, "checkpoint", once=True)
     assert query.awaitTermination(WAIT_S) and counts == [len(MATCHED), 0]
-    assert "have no column: colour" in max(Path("checkpoint/pubsub_cluster").glob("batch-*")).read_text()
+    assert "no column holds `colour`" in max(Path("checkpoint/pubsub_cluster").glob("batch-*")).read_text()
     # The rules in use at a restart do not stop it either, so that it can follow their repair.
     query = match_stream(events.parquet(str(tmp_path / "in")), "rules.ndjson", take, "checkpoint", once=True)
     assert query.awaitTermination(WAIT_S)

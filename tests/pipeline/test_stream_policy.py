@@ -113,7 +113,7 @@ def test_edits_apply_and_each_invalid_rule_is_one_row(spark: SparkSession, caplo
     rejects = results.rejects(spark.read.parquet(os.path.abspath("out"))).orderBy("id").collect()
     assert [(row.id, row.owner) for row in rejects] == [("misfit", "joe"), ("typo", "eve")]
     assert "price" in rejects[0].reason
-    assert [tuple(one) for one in metrics] == [(1, 1, 0, 1), (1, 1, 0, 2), (1, 0, 0, 0)]
+    assert [tuple(one) for one in metrics] == [(1, 1, 0, 1, 0), (1, 1, 0, 2, 0), (1, 0, 0, 0, 0)]
     assert sum("no column: colour" in text for text in caplog.messages) == 1
     assert read_batch(Path("checkpoint"), 0).at_us == 1_767_225_600 * 10**6
 
@@ -131,7 +131,7 @@ def test_a_problem_is_new_in_one_micro_batch_and_its_replays(tmp_path: Path) -> 
 def test_an_idle_stream_still_counts_its_invalid_rules(spark: SparkSession, tmp_path: Path) -> None:
     assert stream_metrics(spark, tmp_path, {"batchId": 0, "durationMs": {}}) is None
     write_batch(tmp_path, BatchRecord(0, "", 1, 1, events=5, matches=3, invalid_rules=2))
-    assert tuple(stream_metrics(spark, tmp_path, {"batchId": 1, "durationMs": {}})) == (0, 0, 0, 2)
+    assert tuple(stream_metrics(spark, tmp_path, {"batchId": 1, "durationMs": {}})) == (0, 0, 0, 2, 0)
 
 
 def test_a_function_refuses_invalid_rules_only_on_a_new_checkpoint(spark: SparkSession) -> None:

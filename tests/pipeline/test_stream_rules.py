@@ -164,7 +164,7 @@ def test_a_table_may_have_a_search_in_json_form(spark: SparkSession) -> None:
     frame = spark.createDataFrame([{"event_id": at, **one} for at, one in enumerate(events)])
     with pytest.warns(SubscriptionWarning, match=r"as typed text.*\(2 in all\)"):
         found = frame.transform(match, spark.createDataFrame(rows), ids=True)
-    assert sorted((row.event_id, row.id) for row in found.collect()) == expected
+    assert sorted((row.event_id, row.rule_id) for row in found.collect()) == expected
 
     table = standard_table(
         spark.createDataFrame([row | {FILE: "table", ROW: at} for at, row in enumerate(rows)])

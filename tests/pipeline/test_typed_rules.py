@@ -46,7 +46,7 @@ def named(rules):
 
 def by_rule(result):
     found = {}
-    for row in sorted(result.select("id", "event_id").collect()):
+    for row in sorted(result.withColumnRenamed("rule_id", "id").select("id", "event_id").collect()):
         found.setdefault(row.id, []).append(row.event_id)
     return found
 
@@ -67,11 +67,11 @@ def test_random_rules_give_the_rows_of_where_on_both_routes(spark, tmp_path, set
     rules = sorted({*(random.rule() for _ in range(300)), *random.date_arithmetic()})
     expected = by_where(events, rules)
     assert len(expected) > 200
-    assert by_rule(match(events, named(rules), ids=True)) == expected
+    assert by_rule(match(events, named(rules))) == expected
 
     rules = [rule for rule in rules if "country" not in rule.lower()]
     events.selectExpr("*", "1 AS one").drop("country").write.parquet(plain := str(tmp_path / "plain"))
-    found = match_files(spark, [plain], named(rules), ids=True)
+    found = match_files(spark, [plain], named(rules))
     assert not found.inputFiles()  # the workers read the files
     assert by_rule(matches(found)) == {rule: expected[rule] for rule in rules if rule in expected}
 
@@ -109,8 +109,8 @@ MISFITS = {
 
 def test_a_rule_that_cannot_fit_its_column_is_invalid_and_the_others_run(lines):
     fitting = ["customer = 17850 OR customer = '17850'", "NUMBER(stock) = 22423", "day PREFIX '2011-03'"]
-    fitting += ["ALL placed (@ > '2011-03-30')", "placed - 1 < 1301486400000000", "LABELS.k = 'v'"]
-    result = match_events(lines, named([*MISFITS, *fitting]), ids=True)
+    fitting += ["ALL placed (@ > '2011-03-30')", "placed - 1000000 < 1301486400000000", "LABELS.k = 'v'"]
+    result = match_events(lines, named([*MISFITS, *fitting]))
     assert by_rule(matches(result)) == {rule: [1] for rule in fitting}
     reasons = {row.id: row.reason for row in rejects(result).collect()}
     assert {row.id for row in result.where("reject IS NOT NULL").collect()} == reasons.keys()
@@ -132,12 +132,12 @@ def test_empty_arrays_and_the_ends_of_time_give_the_rows_of_where(spark, set_zon
         rows = "(1, array(), TIMESTAMP '9999-12-31 23:59:59'), (2, NULL, TIMESTAMP '0001-01-01')"
         rows += ", (3, array(1), NULL)"
         events = table(spark, rows, "event_id, tags, ts").selectExpr("*", "struct(tags) AS box")
-        assert by_rule(match(events, named(rules), ids=True)) == by_where(events, rules)
+        assert by_rule(match(events, named(rules))) == by_where(events, rules)
 
 
 def test_a_comparison_of_two_columns_gets_no_advice_to_write_a_string(spark, lines, tmp_path, recwarn):
     rules = table(spark, "('later', 'day < placed')", "id, expr")
-    assert match(lines, rules, ids=True).count() == match(lines, ["day <= placed"]).count() == 1
+    assert match(lines, rules).count() == match(lines, ["day <= placed"]).count() == 1
     build(rules, tmp_path / "layout", events=lines.select("day", "placed"))
     assert [one.message for one in recwarn if "bare_word" in str(one.message)] == []
     assert [row.code for row in check_rules(rules, lines).collect()] == ["unindexed"]
@@ -147,7 +147,7 @@ def test_a_collation_needs_a_rule_that_ignores_case(spark, lines):
     if spark.version < "4":
         pytest.skip("collations came with Spark 4")
     events = lines.selectExpr("event_id", "collate(name, 'UTF8_LCASE') AS buyer")
-    result = match_events(events, named(["buyer = 'ann'", "buyer = 'ann' IGNORE CASE"]), ids=True)
+    result = match_events(events, named(["buyer = 'ann'", "buyer = 'ann' IGNORE CASE"]))
     assert by_rule(matches(result)) == {"buyer = 'ann' IGNORE CASE": [1]}
     [reject] = rejects(result).collect()
     assert "`buyer` has the type STRING COLLATE UTF8_LCASE" in reject.reason
@@ -157,7 +157,7 @@ def test_a_string_column_compares_times_only_with_a_typed_constant(spark):
     events = table(spark, "(1, '2026-03-05T11:00:00+02:00')", "event_id, ts")
     rules = named(["ts < '2026-03-05T10:00:00Z'", "ts < TIMESTAMP '2026-03-05T10:00:00Z'"])
     rules.append({"id": "python", "expr": attr("ts") < datetime(2026, 3, 5, 10, tzinfo=UTC)})
-    assert by_rule(match(events, rules, ids=True)).keys() == {rules[1]["id"], "python"}
+    assert by_rule(match(events, rules)).keys() == {rules[1]["id"], "python"}
 
 
 def test_times_in_a_string_column_are_in_the_session_zone(spark, set_zone):
@@ -170,14 +170,14 @@ def test_times_in_a_string_column_are_in_the_session_zone(spark, set_zone):
     rules += [f"ts {sign} DATE '2026-03-05'" for sign in COMPARISONS] + ["ts <= '2026-03-05'"]
     rules += [f"ts {test} (DATE '2026-03-05', DATE '2026-03-07')" for test in ("IN", "NOT IN")]
     rules += ["ts BETWEEN DATE '2026-03-05' AND DATE '2026-03-05'"]
-    assert by_rule(match(events, named(rules), ids=True)) == by_where(events, rules)
+    assert by_rule(match(events, named(rules))) == by_where(events, rules)
 
 
 def test_a_column_that_files_spell_differently_is_not_half_read(spark, tmp_path):
     for at, name in enumerate(["Price", "price"]):
         pq.write_table(pa.table({"event_id": [at], name: [5], "n": [1]}), tmp_path / f"{at}.parquet")
     rules = ["price > 1", "Price > 1", "PRICE > 1"]
-    result = match_files(spark, [str(tmp_path)], named([*rules, "n = 1"]), ids=True)
+    result = match_files(spark, [str(tmp_path)], named([*rules, "n = 1"]))
     assert by_rule(matches(result)) == {"n = 1": [0, 1]}
     assert {row.id for row in rejects(result).collect() if "--lower-names" in row.reason} == {*rules}
 
@@ -207,7 +207,7 @@ def test_match_lists_invalid_rules_or_skips_them(spark, lines):
     with pytest.raises(CallerError, match=r"2 rule.* invalid: 'cut': .* \| 'typed': .*skip_invalid_rules"):
         match(lines, rules)
     with pytest.warns(SubscriptionWarning, match="left out: 'cut': .*'typed'"):
-        assert by_rule(match(lines, rules, ids=True, skip_invalid_rules=True)) == {"good": [1]}
+        assert by_rule(match(lines, rules, skip_invalid_rules=True)) == {"good": [1]}
     with pytest.warns(SubscriptionWarning, match="left out"):
         assert match(lines, ["customer >"], skip_invalid_rules=True).count() == 0
 
@@ -226,7 +226,7 @@ def test_a_built_layout_takes_the_types_and_keeps_its_handles(spark, tmp_path, s
     rows = """('a', 'n = 5', '{"x":1}'), ('b', "placed = '2011-03-30 12:00'", '{"x":2}')"""
     rows += ", ('c', 'n = `m`', NULL), ('d', 'N = 5', NULL), ('refused', 'n = m', NULL)"
     build(table(spark, rows, "id, expr, metadata"), tmp_path / "layout")
-    found = match(events, tmp_path / "layout", ids=True, metadata=True).select("handle", "id", "metadata")
+    found = match_events(events, tmp_path / "layout", metadata=True).select("handle", "id", "metadata")
     assert sorted(map(tuple, found.collect())) == [
         (1, "a", '{"x":1}'),
         (2, "b", '{"x":2}'),
@@ -268,25 +268,21 @@ def test_check_rules_has_a_row_for_each_problem_and_reads_no_event(spark, lines)
     assert [row[:4] for row in problems] == [
         ("r1", "u1", "error", "bad_text"),
         ("r2", "u2", "error", "type_mismatch"),
-        ("r3", "u3", "warning", "unknown_attribute"),
-        ("r4", "u4", "warning", "unknown_attribute"),
+        ("r3", "u3", "error", "unknown_attribute"),
+        ("r4", "u4", "error", "unknown_attribute"),
         ("r5", "u5", "warning", "contradiction"),
         ("r6", "u6", "warning", "unindexed"),
-        ("r7", "u7", "warning", "unknown_attribute"),
+        ("r7", "u7", "error", "unknown_attribute"),
     ]
     assert "Did you mean `customer`?" in problems[2].message
 
 
 def test_a_star_keeps_every_column_and_a_mapping_renames_some(spark):
     events = table(spark, "(1, 7, 'won', 5)", "Event_ID, id, outcome, price")
-    assert match(events, ["price > 1"], keep=["*"]).columns == [
-        "event_id",
-        "handle",
-        "id",
-        "outcome",
-        "price",
-    ]
-    [row] = match(events, ["price > 1"], ids=True, keep={"*": "*", "id": "listing"}).collect()
+    assert match(events, ["price > 1"], keep={"*": "*", "id": "listing"}).columns == [
+        "Event_ID", "listing", "outcome", "price", "rule_id",
+    ]  # fmt: skip
+    [row] = matches(match_events(events, ["price > 1"], keep={"*": "*", "id": "listing"})).collect()
     assert row.asDict() == {
         "event_id": 1,
         "handle": 1,
@@ -309,10 +305,7 @@ def test_a_time_in_seconds_is_refused(lines):
 
 def test_a_rule_with_a_null_id_runs_under_a_digest_and_says_so(spark, lines):
     with pytest.warns(PubSubWarning, match="1 rule.* null `id`"):
-        assert (
-            match(lines, table(spark, "(NULL, 'customer > 1'), ('a', 'gift')", "id, expr"), ids=True).count()
-            == 2
-        )
+        assert match(lines, table(spark, "(NULL, 'customer > 1'), ('a', 'gift')", "id, expr")).count() == 2
 
 
 def test_an_unknown_option_is_an_error_of_the_function_that_was_called(lines):
@@ -325,4 +318,4 @@ def test_a_search_finds_whole_numbers_in_columns_of_any_type(spark):
     events = table(spark, rows, "event_id, title, year, sold, day")
     wanted = {"porsche 911": [1, 2], "year:2019": [1], "-year:2019": [2], "title:911": [1], "2019": [1, 2]}
     rules = [{"id": text, "expr": search(text, ["title", "Year", "sold", "day"])} for text in wanted]
-    assert by_rule(match(events, rules, ids=True)) == wanted
+    assert by_rule(match(events, rules)) == wanted

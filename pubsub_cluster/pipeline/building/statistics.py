@@ -112,7 +112,7 @@ def count_files(
 
 def _count(events: EventInput) -> Statistics:
     work = partial(count_batches, schema=events.needs.schema, drop=events.dropped_members)
-    parts = [frame.mapInArrow(partial(work, read=read), _PART) for frame, read in events.feeds]
+    parts = [feed.frame.mapInArrow(partial(work, read=feed.read), _PART) for feed in events.feeds]
     return _merged(union_of(parts), events.task_count)
 
 

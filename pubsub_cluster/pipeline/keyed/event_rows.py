@@ -10,12 +10,12 @@ from typing import Any
 import msgspec
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from pubsub_cluster.alerts.attributes import values_of
-from pubsub_cluster.alerts.columns import NO_KEY
+from pubsub_cluster.alerts.columns import NO_KEY, Mask
 from pubsub_cluster.alerts.keys import Spelling, event_keys
 from pubsub_cluster.alerts.ordering import positions_in, repeats_hours
-from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.language.cells import Row
 from pubsub_cluster.language.timestamps import iso_text
@@ -23,11 +23,11 @@ from pubsub_cluster.pipeline.directory import name_of
 from pubsub_cluster.pipeline.keyed.records import buckets_of, split
 from pubsub_cluster.pipeline.matching.engine import BatchMatches
 from pubsub_cluster.pipeline.matching.events import Events, documents_of
-from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN, KEY_COLUMN
+from pubsub_cluster.pipeline.matching.needs import key_names
+from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN, KEY_COLUMN, ResultRows
 from pubsub_cluster.protocol.batch import column_views
 from pubsub_cluster.protocol.batch.datetimes import time_kinds
-from pubsub_cluster.protocol.batch.payload import Payload
-from pubsub_cluster.protocol.batch.slicing import take_payload
+from pubsub_cluster.protocol.batch.payload import Payload, payload_from_documents
 from pubsub_cluster.protocol.batch.validation import ColumnView
 from pubsub_cluster.protocol.queues import QueueSettings
 
@@ -40,7 +40,7 @@ BUCKET, HASH, SCALE, RANK, TIME_RANK = NUMBERS = (
 )
 """An event without a key needs no state, and has a negative bucket. The last is for `event_time`."""
 MATCHES, DOCUMENT, HEADER = BYTES = "__psc_matches", "__psc_document", "__psc_header"
-"""The last two make a payload of the event."""
+"""The last two make a payload of the event. A deletion has no document."""
 LANE, PLACE = "__psc_lane", "__psc_place"
 """The partition of the source, if that has an order, and the event's place in it."""
 MATCH = np.dtype([("part", "<i4"), ("row", "<i4")])
@@ -51,33 +51,32 @@ class EventRows:
     """A `Describe` function."""
 
     settings: QueueSettings
+    rows: ResultRows
     at_us: int
     zone: tzinfo = UTC  # of `order_by`
     spelling: Spelling = Spelling.AS_INTEGER
 
-    def __call__(self, events: Events, found: BatchMatches, valid: I8) -> dict[str, pa.Array]:
-        """Return the columns of the valid events."""
-        key, order_by = self.settings.key, self.settings.order_by
+    def __call__(self, events: Events, found: BatchMatches, is_deleted: Mask) -> pa.RecordBatch:
+        """Return a row for each event."""
+        key, order_by, payload = self.settings.key, self.settings.order_by, events.payload
         assert key is not None
-        payload = events.payload if len(valid) == len(events.ids) else take_payload(events.payload, valid)
-        batch, names = (payload.header, payload.buffers, ()), [key] if isinstance(key, str) else list(key)
+        batch, names, places = (
+            (payload.header, payload.buffers, ()),
+            key_names(self.settings),
+            np.arange(len(events.ids)),
+        )
         hashes = event_keys(*batch, key, self.spelling)
         has_key = hashes != NO_KEY
         hashes = mixed(hashes ^ np.uint64(name_of("\0".join(names)))) * has_key
         matches = np.empty(len(found.row), MATCH)
         matches["part"], matches["row"] = found.part, found.row
         columns = {
-            name: values.take(valid) for name, values in {ID_COLUMN: events.ids, **events.kept}.items()
-        }
-        columns |= {
-            KEY_COLUMN: pa.array(
-                _texts([values_of(*batch, name, as_key=True) for name in names]),
-                pa.string(),
-                mask=~has_key,
-            ),
-            BUCKET: pa.array(np.where(has_key, buckets_of(hashes), -1 - valid)),
+            ID_COLUMN: events.ids,
+            **events.kept,
+            KEY_COLUMN: key_texts(payload, names, has_key),
+            BUCKET: pa.array(np.where(has_key, buckets_of(hashes), -1 - places)),
             HASH: pa.array(hashes.view(np.int64)),
-            MATCHES: split(matches, found.event.searchsorted(valid)),
+            MATCHES: split(matches, found.event.searchsorted(places)),
         }
         if order_by is not None:
             scale, rank = positions_in(*batch, order_by, self.at_us, self.zone)
@@ -86,7 +85,16 @@ class EventRows:
                 if repeats_hours(self.zone):
                     _, rank = positions_in(*batch, order_by, self.at_us, self.zone, for_event_time=True)
                 columns[TIME_RANK] = pa.array(rank)
-        return columns | _as_documents(payload)
+        columns |= as_documents(payload)
+        if is_deleted.any():
+            columns[DOCUMENT] = pc.if_else(is_deleted, None, columns[DOCUMENT])
+        return self.rows.of_columns(columns)
+
+
+def key_texts(payload: Payload, names: list[str], has_key: Mask) -> pa.Array:
+    """Return the result's column `key` for some events."""
+    parts = [values_of(*payload[:2], (), name, as_key=True) for name in names]
+    return pa.array(_texts(parts), pa.string(), mask=~has_key)
 
 
 def _texts(parts: list[list[Any]]) -> list[str]:
@@ -106,7 +114,15 @@ def _plain(value: Any) -> Any:
     return value if type(value) in (str, int, float, bool) else None
 
 
-def _as_documents(payload: Payload) -> dict[str, pa.Array]:
+def from_documents(rows: pa.RecordBatch) -> Payload:
+    """Undo `as_documents`, for rows with equal headers."""
+    header = msgspec.json.decode(rows[HEADER][0].as_py())
+    payload = payload_from_documents(header["format"], rows[DOCUMENT].to_pylist())
+    return payload._replace(header=payload.header | header)
+
+
+def as_documents(payload: Payload) -> dict[str, pa.Array]:
+    """Return the columns `DOCUMENT` and `HEADER`, with which single events can be shuffled."""
     header, count = (
         {"format": payload.header["format"], "times": time_kinds(payload.header)},
         payload.header["event_count"],
@@ -133,9 +149,16 @@ def _cells(view: ColumnView) -> list[Any]:
     values: list[Any]
     if view.text_offsets is not None:
         text = view.values.tobytes()
-        values = [text[start:stop].decode() for start, stop in pairwise(view.text_offsets.tolist())]
+        values = [_decoded(text[start:stop]) for start, stop in pairwise(view.text_offsets.tolist())]
     else:
         values = (view.values != 0 if view.type == "bool" else view.values).tolist()
     if view.list_offsets is None:
         return values
     return [values[start:stop] for start, stop in pairwise(view.list_offsets.tolist())]
+
+
+def _decoded(text: bytes) -> str | bytes:
+    try:
+        return text.decode()
+    except UnicodeDecodeError:  # as bytes, it stays invalid
+        return text

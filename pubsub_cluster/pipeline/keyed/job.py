@@ -8,9 +8,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
+from functools import partial
 from typing import Any
 
 from pyspark.sql import DataFrame, Observation, SparkSession
@@ -18,14 +20,17 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.alerts.keys import Spelling
 from pubsub_cluster.alerts.ordering import zone_of
+from pubsub_cluster.pipeline.keyed.clock import StreamClock
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, LANE, PLACE, EventRows
 from pubsub_cluster.pipeline.keyed.migration import OLD_DIR, migrate
-from pubsub_cluster.pipeline.keyed.ordering import FIGURES
-from pubsub_cluster.pipeline.keyed.records import WRITTEN_BY
-from pubsub_cluster.pipeline.keyed.rows import AlertRows, only_bundle, with_state_columns
+from pubsub_cluster.pipeline.keyed.ordering import FIGURES, LATE
+from pubsub_cluster.pipeline.keyed.records import OPEN, VALUE, WRITTEN_BY
+from pubsub_cluster.pipeline.keyed.rows import AlertRows, only_bundle
 from pubsub_cluster.pipeline.keyed.state import KIND, PARQUET, Run, State, incomplete, kept_count
 from pubsub_cluster.pipeline.keyed.task import COUNT, FIGURE, Decider
 from pubsub_cluster.pipeline.layers import Layers
+from pubsub_cluster.pipeline.matching.column_types import time_zone
+from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.feeds import EventInput
 from pubsub_cluster.pipeline.matching.result_rows import (
     ENTRY_COLUMN,
@@ -45,11 +50,13 @@ ARROW_SIZE_BYTES = 8 << 20  # of a batch
 
 @dataclass
 class KeyedAlerts:
-    """The alerts of one run of a stream."""
+    """The alerts of one run of a stream. With `has_fixed_time`, the caller has given `at_us`."""
 
     settings: QueueSettings
     order: Order
     room_bytes: int | None
+    clock: StreamClock
+    has_fixed_time: bool
     _has_begun: bool = False
     _swept: Layers | None = None  # the rules with which all open alarms have been compared
 
@@ -74,10 +81,14 @@ class KeyedAlerts:
         record: BatchRecord,
         checkpoint: Location,
         **options: Any,
-    ) -> tuple[DataFrame, list[str], int]:
-        """Return the tallied result, notes, and the state's size. `options` are for `match_input`."""
+    ) -> tuple[DataFrame, BatchRecord]:
+        """Return the tallied result, and the record with its figures. `options` are for `match_input`."""
         _configure(spark := events.feeds[0].frame.sparkSession)
-        runs = self._runs(spark, state := State(spark, checkpoint), checkpoint, record, rules)
+        order_by, at_us = self.settings.order_by or "", record.at_us
+        default = time_zone(dataclasses.replace(events.types, zone=self.clock.zone).zone_of_text(order_by))
+        zone = zone_of(order_by, rules.schema, default) if order_by else UTC
+        has_event_windows = self.settings.event_time and not self.has_fixed_time
+        runs = self._runs(spark, state := State(spark, checkpoint), checkpoint, record, rules, zone)
         kept = runs[: kept_count(runs, record.at_us - self.settings.ttl_s * 10**6 / 2)]
         [selection] = select_layers(spark, rules, self.check(spark, rules))
         rows = AlertRows(events, rules, shape)
@@ -89,38 +100,50 @@ class KeyedAlerts:
             record.at_us,
             tuple(one.batch_id for one in kept),
             tuple(one.batch_id for one in runs if one.origin == rules.origin) if rules.origin else None,
+            has_event_windows,
         )
         # A hash also says where its state is stored, so the spelling stays for as long as there is any.
         spelling = Spelling.AS_WRITTEN if state.has_split_keys else Spelling.AS_INTEGER
-        describe = EventRows(self.settings, record.at_us, self._zone(rules), spelling)
-        matched = self._placed(rows.matched(describe, at_us=record.at_us, **options))
+        describe = partial(EventRows, self.settings, at_us=at_us, zone=zone, spelling=spelling)
+        clock = EventClock(order_by, rules.schema, zone, at_us, needs=None) if has_event_windows else at_us
+        matched = self._placed(rows.matched(describe, at_us=clock, **options))
         taken_over = runs[len(kept) :]
         with ExitStack() as cleanup:
             values = [state.read(taken_over)] if taken_over else []
             if kept:
                 cleanup.callback(matched.persist().unpersist)
                 values += state.look_up(kept, matched, self.settings.notify_cleared and rules != self._swept)
-            both = with_state_columns(matched)
+            both = matched.selectExpr(
+                "*", f"binary(NULL) {VALUE}", f"binary(NULL) {OPEN}", f"bigint(NULL) {WRITTEN_BY}"
+            )
             for one in values:
                 both = both.unionByName(one, allowMissingColumns=True)
             task_count = sum(one.size_bytes for one in taken_over) // TASK_SIZE_BYTES
             by_key = both.repartition(max(task_count, spark.sparkContext.defaultParallelism), BUCKET)
             decided = rows.decided(by_key, [LANE, PLACE, *[ENTRY_COLUMN] * shape.entries], decider)
-            notes = _store(decided, state, record.batch_id)
+            figures = _store(decided, state, record.batch_id)
         size_bytes = state.finish(kept, record.batch_id, record.at_us, rules.origin)
         self._swept = rules
         told, stored_type = state.table(record.batch_id, "alerts"), rows.decided_type
         stored = (
             read_own(spark, stored_type, told) if names_in(told) else spark.createDataFrame([], stored_type)
         )
-        return rows.expanded(stored), notes, size_bytes
+        notes = tuple(text.format(figures[name]) for name, text in FIGURES.items() if figures[name])
+        record = record._replace(notes=notes, state_bytes=size_bytes, late_events=figures[LATE] or 0)
+        return rows.expanded(stored), record
 
     def forget_result(self, spark: SparkSession, checkpoint: Location, batch_id: int) -> None:
         """Delete a micro-batch's alerts once the output has them. They name owners."""
         remove(State(spark, checkpoint).table(batch_id, "alerts"))
 
     def _runs(
-        self, spark: SparkSession, state: State, checkpoint: Location, record: BatchRecord, rules: Layers
+        self,
+        spark: SparkSession,
+        state: State,
+        checkpoint: Location,
+        record: BatchRecord,
+        rules: Layers,
+        zone: tzinfo,
     ) -> list[Run]:
         last = record.batch_id - 1
         recorded, before = state.recorded(), read_batch(checkpoint, last)
@@ -129,14 +152,11 @@ class KeyedAlerts:
                 raise incomplete(state.folder / f"{last}.json")
             remove(checkpoint / OLD_DIR)  # only now, so that a failed upgrade can be undone
         elif last not in recorded and names_in(checkpoint / OLD_DIR):
-            migrate(spark, checkpoint, record, rules, self._zone(rules))
+            migrate(spark, checkpoint, record, rules, zone)
         elif not recorded:
             state.finish([], last, record.at_us, rules.origin)
         runs, self._has_begun = state.begin(record.batch_id, checks_files=not self._has_begun), True
         return runs
-
-    def _zone(self, rules: Layers) -> tzinfo:
-        return UTC if self.settings.order_by is None else zone_of(self.settings.order_by, rules.schema)
 
     def _placed(self, matched: DataFrame) -> DataFrame:
         if self.order is Order.OF_OFFSETS:
@@ -152,13 +172,13 @@ def _configure(spark: SparkSession) -> None:
         spark.conf.set(name, ARROW_SIZE_BYTES)
 
 
-def _store(decided: DataFrame, state: State, batch_id: int) -> list[str]:
-    """Write the alerts and the next run in one job, and return the notes."""
-    sums = [F.expr(f"sum(if({FIGURE} = '{name}', {COUNT}, 0)) {name}") for name in FIGURES]
+def _store(decided: DataFrame, state: State, batch_id: int) -> dict[str, Any]:
+    """Write the alerts and the next run in one job, and return the figures."""
+    sums = [F.expr(f"sum(if({FIGURE} = '{name}', {COUNT}, 0)) {name}") for name in (LATE, *FIGURES)]
     rows = decided.observe(seen := Observation(), *sums).where(f"{FIGURE} IS NULL")
     rows = rows.selectExpr(
         "*", f"if({BUCKET} IS NULL, 'alerts', 'state') {KIND}", f"{batch_id}L {WRITTEN_BY}"
     )
     writer = rows.sortWithinPartitions(KIND, BUCKET, SEQUENCE_COLUMN, STATE_COLUMN).write.options(**PARQUET)
     writer.parquet(spark_path(state.table(batch_id).parent), partitionBy=KIND)
-    return [FIGURES[name].format(count) for name, count in seen.get.items() if count]
+    return seen.get

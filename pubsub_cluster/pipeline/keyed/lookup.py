@@ -8,9 +8,9 @@ import zlib
 from collections.abc import Callable
 from typing import NamedTuple
 
-import msgspec
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from pubsub_cluster.alerts.columns import Mask, handle_of
 from pubsub_cluster.alerts.history import Question, answer_paused
@@ -18,18 +18,16 @@ from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.meaning import meaning_of
 from pubsub_cluster.language.events import FlatEvent
-from pubsub_cluster.language.gaps import encoded_ending
 from pubsub_cluster.pipeline.directory import NO_ROW, REMOVED, UNCONDITIONAL, Directory
-from pubsub_cluster.pipeline.keyed.event_rows import DOCUMENT, HEADER
+from pubsub_cluster.pipeline.keyed.event_rows import DOCUMENT, HEADER, from_documents
+from pubsub_cluster.pipeline.matching.conditions import CONDITIONS_KEPT, compile_ending, ending_of
 from pubsub_cluster.pipeline.matching.engine import PartsEngine
+from pubsub_cluster.pipeline.matching.invalid_values import INVALID
 from pubsub_cluster.protocol.batch.decode import exact_values
-from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.shm.catalogue.readings import Readings
 from pubsub_cluster.system.memory import untouched_zeros
-from pubsub_cluster.workers.clear_when import compile_condition
 
-CONDITIONS_KEPT = 16_384
-Values = Callable[[int, int], FlatEvent]
+Values = Callable[[int, int], FlatEvent | None]
 _meanings = weakref.WeakKeyDictionary[object, U4]()  # by part, for as long as an executor keeps it
 
 
@@ -52,16 +50,11 @@ class Lookup:
     def __init__(self, engine: PartsEngine, limits: Limits, at_us: int | None) -> None:
         self.engine, self._at_us = engine, at_us
         self._directories: list[Directory] = [one.directory for one in engine.parts if one.directory]
-        self._readings = [Readings() for _ in engine.parts]
-        self._ending = functools.lru_cache(CONDITIONS_KEPT)(self._find_ending)
+        self._readings, self._has_invalid = [Readings() for _ in engine.parts], False
+        self._ending = functools.lru_cache(CONDITIONS_KEPT)(functools.partial(ending_of, engine))
         self._compiled = functools.lru_cache(CONDITIONS_KEPT)(
-            lambda condition, part: compile_condition(condition, engine.parts[part].schema, limits)
+            lambda condition, part: compile_ending(condition, engine.parts[part].schema, limits)[0]
         )
-
-    def _find_ending(self, part: int, row: int) -> bytes:
-        if (number := self._directories[part].recovery.item(row)) >= 0:
-            return self._directories[part].condition(number)
-        return encoded_ending(self.engine.parts[part].catalogue.normal_form(row))
 
     def names(self, part: I4, row: I4) -> U8:
         """Return the name of each row."""
@@ -99,22 +92,22 @@ class Lookup:
         return found
 
     def values_of(self, events: pa.RecordBatch) -> Values:
-        """Return a function that decodes one of some events for the rules of a part."""
+        """Return a function that decodes one of some events for the rules of a part; None for a deletion."""
+        self._has_invalid = bool(pc.any(pc.match_substring(events[DOCUMENT], INVALID)).as_py())
 
         @functools.lru_cache(CONDITIONS_KEPT)
-        def values(part: int, event: int) -> FlatEvent:
-            header = msgspec.json.decode(events[HEADER][event].as_py())
-            payload = payload_from_documents(header["format"], [events[DOCUMENT][event].as_py()])
-            return next(
-                exact_values(payload.header | header, payload.buffers, [0], self.engine.parts[part].schema)
-            )
+        def values(part: int, event: int) -> FlatEvent | None:
+            if not events[DOCUMENT][event].is_valid:
+                return None
+            payload = from_documents(events.select([DOCUMENT, HEADER])[event : event + 1])
+            return next(exact_values(*payload[:2], [0], self.engine.parts[part].schema))
 
         return values
 
     def may_have_gaps(self, rules: Found, chosen: I8, values: Values, events: list[int]) -> bool:
         """Return False if some events have no gap for any of the chosen rules."""
-        return any(
-            readings.may_lack(part.catalogue, rules.row[own], map(functools.partial(values, number), events))
+        return self._has_invalid or any(
+            readings.may_lack(part.catalogue, rules.row[own], (values(number, at) or {} for at in events))
             for number, (part, readings) in enumerate(zip(self.engine.parts, self._readings, strict=True))
             if len(own := chosen[(rules.part[chosen] == number) & rules.is_active[chosen]])
         )
@@ -127,7 +120,8 @@ class Lookup:
             own, part = question.key_events, rules.part.item(handle_of(question.history.rule))
             if (name := (condition, part, own[question.start], question.stop)) not in offsets:
                 holds = self._compiled(condition, part)
-                found = (at for at in range(question.start, question.stop) if holds(values(part, own[at])))
+                misses = ((at, values(part, own[at])) for at in range(question.start, question.stop))
+                found = (at for at, event in misses if event is None or holds(event))
                 offsets[name] = next(found, -1) - question.start
             return offsets[name]
 
@@ -135,14 +129,14 @@ class Lookup:
         # Unless the first miss of a run has a gap, it ends the match, and the others need not be decoded.
         misses = sorted({one.key_events[one.start] for one in questions})
         with_gaps = self.may_have_gaps(rules, asked[rules.status[asked] == UNCONDITIONAL], values, misses)
-        # In a backtest, an event after a rule's validity has no match even if it satisfies the rule.
+        # By its own time, an event after a rule's validity has no match even if it satisfies the rule.
         has_windows = [self._at_us is None and part.counts.windows > 0 for part in self.engine.parts]
         paused = []
         for question in sorted(questions, key=lambda one: one.key_events[one.start]):  # to decode events once
             part = rules.part.item(rule := handle_of(question.history.rule))
             if not rules.is_active[rule]:
                 paused.append(question)
-            elif has_windows[part] and question.history.policy.notifies_cleared and rules.recovery[rule] >= 0:
+            elif has_windows[part] and rules.recovery[rule] >= 0:
                 recovery = self._directories[part].condition(rules.recovery.item(rule))
                 question.answer_clear_when(first_satisfying(question, recovery))
             elif (number := rules.status.item(rule)) >= 0:

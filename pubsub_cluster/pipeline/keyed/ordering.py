@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import zlib
 from collections import Counter
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
 
-from pubsub_cluster.alerts.columns import NO_KEY
+from pubsub_cluster.alerts.columns import NO_KEY, Mask
 from pubsub_cluster.alerts.new_clocks import behind_of, follow_runs
 from pubsub_cluster.alerts.ordering import (
     NO_RANK,
@@ -26,19 +27,50 @@ from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.pipeline.keyed.event_rows import HASH, LANE, RANK, SCALE
 from pubsub_cluster.pipeline.keyed.records import Records, records_of
+from pubsub_cluster.protocol.queues import QueueSettings
 
+LATE = "late"
 FIGURES = {
-    "late": "{:,} event(s) were older than the newest of their key, and changed nothing",
     "without_key": "{:,} event(s) had no key, so each of their matches is reported. Check the name of `key`",
     "without_order": "{:,} event(s) had no usable value of `order_by`. Check its name and the clocks",
     "unordered": "{:,} event(s) shared a key across partitions, which have no order. Give `order_by`",
 }
 
 
+class Ordered(NamedTuple):
+    """Some events and the records of their keys' newest values.
+
+    Attributes
+    ----------
+    order, late : int64[]
+        The events that count, by key, and the others.
+    seconds, previous_s : int64[len(order)]
+        The time of each, and that of its key's event before; or `NO_RANK`.
+    kept, renewed : Records
+        The records that stay, and the new ones.
+    """
+
+    order: I8
+    late: I8
+    seconds: I8
+    previous_s: I8
+    kept: Records
+    renewed: Records
+
+
+def follows_expiry(seconds: I8, previous_s: I8, settings: QueueSettings) -> Mask:
+    """Return which events come after their key is forgotten, by their own times and an explicit limit."""
+    is_timed = (
+        (seconds != NO_RANK) & (previous_s != NO_RANK) & bool(settings.event_time and settings.key_ttl_s)
+    )
+    found: Mask = is_timed & (seconds > previous_s + settings.ttl_s)
+    return found
+
+
 def in_order(
     events: pa.RecordBatch, newest: Records, order_by: str | None, now_s: int, figures: Counter[str]
-) -> tuple[I8, Records, Records]:
-    """Return the events that count, by key; the records of `newest` that stay; and its new ones.
+) -> Ordered:
+    """Find the order of some events, given the stored records with the name `NEWEST`.
 
     A key's events come sorted by `LANE` and `PLACE`. Only if they are from one lane do those that `order_by`
     cannot compare keep their places.
@@ -50,7 +82,8 @@ def in_order(
     figures["without_key"] += int((~has_key).sum())
     if order_by is None:
         figures["unordered"] += int((is_spread & has_key).sum())
-        return key_idx.argsort(kind="stable"), newest, newest[:0]
+        no_times = np.full(len(keys), NO_RANK)
+        return Ordered(key_idx.argsort(kind="stable"), key_idx[:0], no_times, no_times, newest, newest[:0])
     scale, rank = events[SCALE].to_numpy(), events[RANK].to_numpy()
     seconds, checksum = times_s(scale, rank), zlib.crc32(order_by.encode())
     # Where a key has times in several forms, these come last, in the order of their seconds.
@@ -95,9 +128,19 @@ def in_order(
     is_late[usable[is_restarted]] = False
     renewed["told"][series[is_restarted]] = rank[usable[is_restarted]]
     counted = np.unique(series[~is_late[usable]])
-    figures["late"] += int(is_late.sum())
     is_replaced = np.isin(known, np.append(names[counted], run_names))
-    return order[~is_late[order]], newest[~is_replaced], np.concatenate([renewed[counted], runs])
+    order, late = order[~is_late[order]], order[is_late[order]]
+    is_first = np.diff(key_idx[order], prepend=-1) != 0
+    previous_s = np.where(is_first, newest_s[key_idx[order]], np.roll(seconds[order], 1))
+    renewed = np.concatenate([renewed[counted], runs])
+    return Ordered(
+        order,
+        late,
+        seconds[order],
+        np.where(has_key[order], previous_s, NO_RANK),
+        newest[~is_replaced],
+        renewed,
+    )
 
 
 def _series(newest: Records) -> U8:

@@ -21,6 +21,7 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.grouping import run_starts
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, LANE, MATCHES, RANK, SCALE
 from pubsub_cluster.pipeline.keyed.records import OPEN, VALUE, WRITTEN_BY
+from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN, KEY_COLUMN
 
 PIECE_SIZE_BYTES = 2 << 20
 """Spark counts the rows of a batch, but a decision takes memory for each match and alert."""
@@ -44,7 +45,7 @@ class Group:
         """Take further rows."""
         events = batch.filter(batch[HASH].is_valid())
         self._stored.append(batch.select([BUCKET, VALUE, OPEN, WRITTEN_BY]).filter(batch[HASH].is_null()))
-        self._positions.append(events.select([HASH, LANE, SCALE, RANK]))
+        self._positions.append(events.select([HASH, LANE, SCALE, RANK, ID_COLUMN, KEY_COLUMN]))
         of_matches = pc.binary_length(events[MATCHES]).to_numpy().astype(np.int64)
         self._sizes.append(of_matches + (events.nbytes - of_matches.sum()) // max(len(events), 1))
         self._size_bytes += events.nbytes
@@ -65,7 +66,7 @@ class Group:
         return rows.take(order[np.unique(buckets[order], return_index=True)[1]])
 
     def positions(self) -> pa.RecordBatch:
-        """Return what `in_order` needs of the events."""
+        """Return what `in_order` needs of the events, and their ids and keys."""
         return _joined(self._positions)
 
     def pieces(self, order: I8) -> Iterator[tuple[I8, pa.RecordBatch]]:

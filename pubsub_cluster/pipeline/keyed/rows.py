@@ -1,8 +1,8 @@
-"""What keyed streams and backtests share on the driver: the rows into and out of the task that decides."""
+"""Plans on the driver the rows into and out of the task that decides for a keyed stream."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -13,7 +13,7 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, BYTES, LANE, NUMBERS, PLACE, EventRows
-from pubsub_cluster.pipeline.keyed.records import OPEN, VALUE, WRITTEN_BY
+from pubsub_cluster.pipeline.keyed.records import OPEN, VALUE
 from pubsub_cluster.pipeline.keyed.task import ALERTS, COUNT, FIGURE, Decider
 from pubsub_cluster.pipeline.layers import Layers
 from pubsub_cluster.pipeline.matching.feeds import EventInput
@@ -62,12 +62,13 @@ class AlertRows(NamedTuple):
         details = details._replace(schema=arrow_schema(self._details_type()), per_event=False)
         return ResultRows(arrow_schema(self.decided_type)), details
 
-    def matched(self, describe: EventRows, **options: Any) -> DataFrame:
+    def matched(self, describe: Callable[[ResultRows], EventRows], **options: Any) -> DataFrame:
         """Return a row for each valid event, and the rejects. `options` are for `match_input`."""
         of_alerts = {STATE_COLUMN, SEQUENCE_COLUMN, *self.shape.detail_columns}
         fields = [one for one in self.shape.result_type(self.events, self.rules) if one.name not in of_alerts]
         kind = T.StructType([*fields, *_fields(T.LongType(), *NUMBERS), *_fields(T.BinaryType(), *BYTES)])
-        return match_input(self.events, self.rules, described=(kind, describe), **options)
+        rows = describe(ResultRows(arrow_schema(kind)))
+        return match_input(self.events, self.rules, self.shape, result_type=kind, describe=rows, **options)
 
     def decided(self, by_key: DataFrame, order: Iterable[Column | str], decider: Decider) -> DataFrame:
         """Run the tasks on rows that are partitioned by `BUCKET`; `order` sorts those of one."""
@@ -95,13 +96,6 @@ class AlertRows(NamedTuple):
     def _details_type(self) -> T.StructType:
         handle, *texts = self.shape.details
         return T.StructType([*_fields(T.LongType(), handle), *_fields(T.StringType(), *texts)])
-
-
-def with_state_columns(matched: DataFrame) -> DataFrame:
-    """Add the columns that rows of the state have, and a `Decider` expects."""
-    return matched.selectExpr(
-        "*", f"binary(NULL) {VALUE}", f"binary(NULL) {OPEN}", f"bigint(NULL) {WRITTEN_BY}"
-    )
 
 
 def _fields(kind: T.DataType, *names: str) -> list[T.StructField]:

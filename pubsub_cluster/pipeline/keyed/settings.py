@@ -4,22 +4,29 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.queues import QueueSettings, read_settings
 
 SETTING_NAMES = (
     "key", "order_by", "cooldown_s", "repeat", "notify_cleared", "key_ttl_s", "notify_once", "order_ttl_s",
-    "event_time", "hold_s", "notify_new", "watch",
+    "hold_s", "notify_new", "watch",
 )  # fmt: skip
 
 
-def keyed_settings(**given: Any) -> QueueSettings | None:
-    """Return None for a stream without a key; raises `CallerError`."""
-    settings = _read(given)
+def keyed_settings(
+    event_time: bool | None = None, default: bool = True, **given: Any
+) -> QueueSettings | None:
+    """Return None for a stream without a key; raises `CallerError`. `default` is for `event_time`."""
+    settings = _read(given | {"event_time": bool(event_time and not given.get("order_by"))})  # it is refused
+    if settings.order_by is not None:
+        is_default = default or settings.hold_s is not None
+        settings = replace(settings, event_time=is_default if event_time is None else bool(event_time))
     if settings.hold_s is not None and not settings.event_time:
         raise CallerError(
-            "a stream has no timers, so `hold_s` needs `event_time`",
-            remedy="Add it, or use a cluster's queue for a source that reports only changes.",
+            "a stream has no timers, so `hold_s` needs the times in `order_by`",
+            remedy="Follow them, or use a cluster's queue for a source that reports only changes.",
         )
     return _with_key(settings)
 
@@ -32,7 +39,7 @@ def backtest_settings(**given: Any) -> QueueSettings | None:
             "a table's rows have no order, so a backtest needs `order_by`",
             remedy="Name the column with the events' times (--order-by).",
         )
-    return settings
+    return settings and replace(settings, event_time=True)
 
 
 def durations_of(settings: QueueSettings) -> list[str]:

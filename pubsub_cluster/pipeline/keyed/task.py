@@ -28,10 +28,11 @@ from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.pipeline.directory import REMOVED
+from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, MATCH, MATCHES, SCALE, TIME_RANK
 from pubsub_cluster.pipeline.keyed.lookup import Found, Lookup
 from pubsub_cluster.pipeline.keyed.open_alarms import Note, OpenAlarms
-from pubsub_cluster.pipeline.keyed.ordering import in_order
+from pubsub_cluster.pipeline.keyed.ordering import LATE, follows_expiry, in_order
 from pubsub_cluster.pipeline.keyed.pieces import Group, groups_of
 from pubsub_cluster.pipeline.keyed.records import (
     NEWEST,
@@ -47,6 +48,7 @@ from pubsub_cluster.pipeline.keyed.records import (
 )
 from pubsub_cluster.pipeline.matching.engine import BatchMatches, engine_of
 from pubsub_cluster.pipeline.matching.result_rows import (
+    ID_COLUMN,
     KEY_COLUMN,
     REJECT_COLUMN,
     SEQUENCE_COLUMN,
@@ -81,6 +83,8 @@ class Decider:
         The micro-batches whose runs stay. All rows of the others are written again.
     current_runs : tuple of int or None
         Those whose handles are of the present rules; None if these are not a cluster's.
+    has_event_windows : bool
+        Validity windows follow each event's own time.
     """
 
     settings: QueueSettings
@@ -91,6 +95,7 @@ class Decider:
     at_us: int
     kept_runs: tuple[int, ...] = ()
     current_runs: tuple[int, ...] | None = None
+    has_event_windows: bool = False
 
     @cached_property
     def _policies(self) -> Policies:
@@ -99,7 +104,7 @@ class Decider:
 
     @cached_property
     def _lookup(self) -> Lookup:
-        return Lookup(engine_of(self.selection), self.limits, self.at_us)
+        return Lookup(engine_of(self.selection), self.limits, None if self.has_event_windows else self.at_us)
 
     @property
     def _now(self) -> Now:
@@ -107,7 +112,7 @@ class Decider:
 
     def __call__(self, batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         """Decide for one partition."""
-        figures, reports = Counter[str](), list[pa.RecordBatch]()
+        figures, reports, late = Counter[str](), list[pa.RecordBatch](), Rejects()
 
         def with_buckets(batch: pa.RecordBatch) -> pa.RecordBatch:
             if count := batch[BUCKET].null_count:  # these come first
@@ -117,12 +122,16 @@ class Decider:
             return batch[count:]
 
         for group in groups_of(map(with_buckets, batches)):
-            yield from self._decide_group(group, figures)
+            yield from self._decide_group(group, figures, late)
         yield from reports
+        if figures[LATE]:
+            yield self.rows.of_columns({REJECT_COLUMN: pa.array(late.lines())})
         for name, count in (+figures).items():
             yield self.rows.of_columns({FIGURE: pa.array([name]), COUNT: pa.array([count])})
 
-    def _decide_group(self, group: Group, figures: Counter[str]) -> Iterator[pa.RecordBatch]:
+    def _decide_group(
+        self, group: Group, figures: Counter[str], rejects: Rejects
+    ) -> Iterator[pa.RecordBatch]:
         rows, positions = group.stored(), group.positions()
         (stored, counts), written_by = joined(rows[VALUE], RECORD), rows[WRITTEN_BY].to_numpy()
         is_live, has_handle = (
@@ -141,14 +150,22 @@ class Decider:
             stored = np.delete(stored, at)
         if len(positions):
             keys, is_alert = positions[HASH].to_numpy().view(np.uint64), stored["name"] != NEWEST
-            order, newest, renewed = in_order(
+            order, late, *times_s, newest, renewed = in_order(
                 positions, stored[~is_alert], self.settings.order_by, seconds_of(self.at_us), figures
             )
+            if len(late):
+                reason = f"the event is late: its key has had a newer {self.settings.order_by!r}"
+                [first] = positions.take(late[:1]).to_pylist()
+                rejects.add(None, reason, len(late), first[ID_COLUMN], f"the key {first[KEY_COLUMN]}")
+                figures[LATE] += len(late)
+            has_expired = follows_expiry(times_s[0], times_s[1], self.settings)
             is_seen = np.isin(stored["key"], keys)  # if only by a late event
             known, keys = stored[is_alert & is_seen], keys[order]
             for places, events in group.pieces(order):
                 sequences = places - keys.searchsorted(keys[places])
-                known, changed_keys = yield from self._decide(events, sequences, known, figures, alarms)
+                known, changed_keys = yield from self._decide(
+                    events, sequences, known, figures, alarms, has_expired[places]
+                )
                 changed.append(distinct(changed_keys))
             changed.append(renewed["key"])
             stored = np.concatenate([newest, renewed, stored[is_alert & ~is_seen], known])
@@ -183,13 +200,10 @@ class Decider:
         sequences: I8,
         known: Records,
         figures: Counter[str],
-        alarms: OpenAlarms | None,
-        follows_expiry: Mask | None = None,
+        alarms: OpenAlarms,
+        has_expired: Mask,
     ) -> Generator[pa.RecordBatch, None, tuple[Records, U8]]:
-        """Yield the alerts of some events; return what becomes of `known`, and the keys that change.
-
-        A backtest has no `alarms`, and its rules are never edited.
-        """
+        """Yield the alerts of some events; return what becomes of `known`, and the keys that change."""
         keys, lookup = events[HASH].to_numpy().view(np.uint64), self._lookup
         # The decision has 32 bits for a handle, so here a rule's handle is its index among `names`.
         matches, counts = joined(events[MATCHES], MATCH)
@@ -202,17 +216,13 @@ class Decider:
         changed = known["key"][~exists | (known["handle"] != handle[rule])]
         known, rule, event = known[exists], rule[exists], np.arange(len(keys)).repeat(counts)
         known["handle"], rests = handle[rule], np.zeros(len(known), np.bool_)
-        if alarms is not None:
-            as_written, matched_rules = rules.checksum.copy(), distinct(match_rule)
-            rules.checksum[matched_rules] = lookup.meanings(rules, matched_rules)
-            is_old = (known["checksum"] == as_written[rule]) & (as_written != rules.checksum)[rule]
-            known["checksum"][is_old], changed = (
-                rules.checksum[rule[is_old]],
-                np.append(changed, known["key"][is_old]),
-            )
-        expiries = follows_expiry if follows_expiry is not None and follows_expiry.any() else None
+        as_written, matched_rules = rules.checksum.copy(), distinct(match_rule)
+        rules.checksum[matched_rules] = lookup.meanings(rules, matched_rules)
+        is_old = (known["checksum"] == as_written[rule]) & (as_written != rules.checksum)[rule]
+        known["checksum"][is_old] = rules.checksum[rule[is_old]]
+        changed = np.append(changed, known["key"][is_old])
         # A busy key mostly matches the same rules again.
-        if len(keys) > 1 and keys[0] == keys[-1] and expiries is None:
+        if len(keys) > 1 and keys[0] == keys[-1] and not has_expired.any():
             rests = at_rest(self._alerts(known, rule), self._policies, self._now).if_matched
             rests &= (known["key"] == keys[0]) & (known["checksum"] == rules.checksum[rule])
             rests &= np.bincount(match_rule, minlength=len(names))[rule] == len(keys)
@@ -225,9 +235,10 @@ class Decider:
             if len(event) + len(known) < MATCHES_PER_DECODING * len(keys):
                 return True  # looking for gaps would take longer than deciding for each alert
             chosen, own = distinct(own_rules >> _HALF).astype(np.int64), np.isin(keys, own_keys).nonzero()[0]
-            return bool(
-                ((rules.status[chosen] >= 0) | ~rules.is_active[chosen]).any()
-            ) or lookup.may_have_gaps(rules, chosen, values, own.tolist())
+            has_condition = (rules.status >= 0) | (rules.recovery >= 0) | ~rules.is_active
+            return bool(has_condition[chosen].any()) or lookup.may_have_gaps(
+                rules, chosen, values, own.tolist()
+            )
 
         batch = Batch(
             keys=keys,
@@ -242,8 +253,8 @@ class Decider:
         copies = Copies(batch)
         histories, questions = histories_of(copies.models)
         lookup.answer(questions, rules, values)
-        if expiries is not None:
-            add_expiries(histories, keys, expiries)
+        if has_expired.any():
+            add_expiries(histories, keys, has_expired)
         decision = copies.expand(decide(copies.models, histories))
 
         cleared_rule, _, cleared_event = np.array(decision.cleared, np.int64).reshape(-1, 3).T
@@ -252,7 +263,7 @@ class Decider:
         for state, found in ("cleared", cleared), ("matched", matched):
             if len(found.event):
                 yield (told := self._told(events, sequences, state, found))
-                if alarms is not None and state == "matched" and self.settings.notify_cleared:
+                if state == "matched" and self.settings.notify_cleared:
                     texts = events[KEY_COLUMN].take(found.event)
                     alarms.add(
                         keys[found.event], lookup.names(found.part, found.row), texts, told[ALERTS].flatten()
@@ -300,7 +311,8 @@ class Decider:
         scale, rank = events[SCALE].to_numpy().view(np.uint64), events[TIME_RANK].to_numpy()
         found = times_us(scale, rank, self.settings.order_by or "", self._lookup.engine.schema, self.at_us)
         is_ordered = (scale != NO_SCALE) & (events[HASH].to_numpy() != NO_KEY)  # `in_order` counts the others
-        figures["without_order"] += int((is_ordered & (found == NO_RANK)).sum())
+        if self.settings.hold_s is not None:  # for the other settings, a version is as good
+            figures["without_order"] += int((is_ordered & (found == NO_RANK)).sum())
         return np.where(found == NO_RANK, self.at_us, found)
 
     def _told(self, events: pa.RecordBatch, sequences: I8, state: str, found: BatchMatches) -> pa.RecordBatch:

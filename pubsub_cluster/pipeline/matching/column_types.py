@@ -7,11 +7,19 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
+from datetime import tzinfo
 from functools import cached_property
 from typing import NamedTuple
 
+from pubsub_cluster.language.schema import Attribute, DomainKind
+
 _UTC = re.compile(r"(?:Etc/)?(?:UTC|UCT|UT|GMT|Z|Zulu|Universal|Greenwich)?(?:[+-]?00?(?::?00)?)?")
 _OFFSET = re.compile(r"(?:UTC|UT|GMT)?([+-])(\d\d?)(?::?(\d\d))?")
+
+
+def time_zone(name: str) -> tzinfo:
+    """Return a zone that is spelt as `ColumnTypes.zone`."""
+    return Attribute("time", DomainKind.TIMESTAMP, zone=name).time_zone
 
 
 class Family(enum.Enum):
@@ -24,13 +32,13 @@ class Family(enum.Enum):
     LOCAL_TIME = enum.auto()  # TIMESTAMP_NTZ
     INSTANT = enum.auto()  # TIMESTAMP
     OBJECT = enum.auto()
-    BINARY = enum.auto()
+    BINARY = enum.auto()  # and any other type that rules cannot read
     AMBIGUOUS = enum.auto()  # files spell its column in different cases
 
 
 TIMES = frozenset({Family.DATE, Family.LOCAL_TIME, Family.INSTANT})
 UNREADABLE = frozenset({Family.BINARY, Family.AMBIGUOUS})
-_FAMILIES = {
+_FAMILIES: dict[str, Family | None] = {
     **dict.fromkeys(("byte", "short", "integer", "long", "float", "double", "decimal"), Family.NUMBER),
     **dict.fromkeys(("string", "char", "varchar"), Family.TEXT),
     **dict.fromkeys(("struct", "map"), Family.OBJECT),
@@ -38,7 +46,7 @@ _FAMILIES = {
     "date": Family.DATE,
     "timestamp_ntz": Family.LOCAL_TIME,
     "timestamp": Family.INSTANT,
-    "binary": Family.BINARY,
+    **dict.fromkeys(("variant", "void", "time", "daytimeinterval"), None),
     "ambiguous": Family.AMBIGUOUS,
 }
 
@@ -57,7 +65,7 @@ class ValueType(NamedTuple):
     @property
     def family(self) -> Family | None:
         """None if the values may be of any kind, as in a VARIANT."""
-        return _FAMILIES.get(self.name)
+        return _FAMILIES.get(self.name, Family.BINARY)
 
     def __str__(self) -> str:
         name = f"CHAR({self.width})" if self.width else self.name.upper()
@@ -91,7 +99,7 @@ class TableColumn(NamedTuple):
     lost : tuple of str
         What `prepare events` has flattened away (`pipeline.matching.flattening`).
     types : tuple of (str, ValueType)
-        As in `ColumnTypes`; empty if its cells have no type, as in a CSV file.
+        As in `ColumnTypes`; the cells of a CSV file are `UNTYPED`.
     """
 
     name: str
@@ -102,7 +110,7 @@ class TableColumn(NamedTuple):
 
     @property
     def is_binary(self) -> bool:
-        """Whether it holds only bytes, which no event can have."""
+        """Whether it holds only bytes, or another type that no event can have."""
         return any(path == self.name and kind.family is Family.BINARY for path, kind in self.types)
 
 
@@ -120,15 +128,20 @@ class ColumnTypes:
         Whether a rule may spell a column's name in another case.
     flattened : tuple of (str, tuple of str)
         The columns of a prepared table, with what each has lost (`pipeline.matching.flattening`).
+    is_complete : bool
+        No event has any other attribute.
     """
 
     types: tuple[tuple[str, ValueType], ...]
     zone: str = "UTC"
     ignores_case: bool = True
     flattened: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    is_complete: bool = True
 
     @classmethod
-    def of(cls, columns: Collection[TableColumn], session_zone: str, ignores_case: bool) -> ColumnTypes:
+    def of(
+        cls, columns: Collection[TableColumn], session_zone: str, ignores_case: bool, is_complete: bool = True
+    ) -> ColumnTypes:
         """Merge the types of several files. An attribute whose files disagree is `UNTYPED`."""
         merged: dict[str, ValueType] = {}
         for name, kind in (one for column in columns for one in column.types):
@@ -147,7 +160,7 @@ class ColumnTypes:
         elif offset := _OFFSET.fullmatch(session_zone):
             session_zone = f"{offset[1]}{offset[2]:0>2}:{offset[3] or '00'}"
         flattened = tuple(sorted({(column.name, column.lost) for column in columns if column.lost}))
-        return cls(tuple(sorted(merged.items())), session_zone, ignores_case, flattened)
+        return cls(tuple(sorted(merged.items())), session_zone, ignores_case, flattened, is_complete)
 
     def find(self, name: str) -> tuple[str, ValueType | None]:
         """Return an attribute's name as the table spells it, and its type; None if no column can hold it."""
@@ -157,6 +170,21 @@ class ColumnTypes:
             if head is not None:
                 return head + name[end:], self._by_name[head]
         return name, None
+
+    def lacks(self, name: str) -> bool:
+        """Return whether no event can have an attribute."""
+        if not self.is_complete or self.find(name)[1] is not None:
+            return False
+        # A column's name may have dots, and one that is always null may stand for an object.
+        return not any(
+            one.startswith(f"{name}.") or (kind.name == "void" and name.startswith(f"{one}."))
+            for one, kind in self.types
+        )
+
+    def zone_of_text(self, name: str) -> str:
+        """Return the zone of an attribute's times without an offset. Typed dates and times count as UTC."""
+        kind = self.find(name)[1]
+        return self.zone if kind is None or kind.family not in TIMES else "UTC"
 
     @cached_property
     def _by_name(self) -> dict[str, ValueType]:

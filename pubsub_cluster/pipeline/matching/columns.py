@@ -34,13 +34,14 @@ from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN as ID_COLUMN
 CHAR_KEY = "__CHAR_VARCHAR_TYPE_STRING"
 """Spark gives a CHAR column the type STRING, and keeps its own in the metadata under this key."""
 _OWN = "_own"
+_NESTED = T.StructType | T.ArrayType | T.MapType
 # Other types stay as they are, so that `protocol.batch` alone decides what they mean.
 _PACKED_AS = {
     "byte": "int", "short": "int", "integer": "int", "long": "long", "float": "float", "double": "double",
     "boolean": "boolean", "string": "string",
 }  # fmt: skip
 _VARIANT = re.compile(r"(?:^|[<,:])variant(?:$|[,>])")
-_JSON_OPTIONS = {"timeZone": "UTC", "timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX"}
+_JSON_OPTIONS = {"timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX"}
 
 
 class ColumnPacking(NamedTuple):
@@ -86,26 +87,61 @@ def columns_in(schema: T.StructType) -> list[TableColumn]:
 def pack_columns(
     events: DataFrame, attributes: Iterable[str], helpers: Collection[str] = (ID, FILE, KEPT)
 ) -> tuple[DataFrame, ColumnPacking]:
-    """Select the `helpers` that exist, and the columns `attributes`, packed into one array per type."""
+    """Select the `helpers` that exist, and the `packed_columns`."""
+    packed, where = packed_columns(events, attributes)
+    return events.select(*[name for name in helpers if name in events.columns], *packed), where
+
+
+def packed_columns(
+    events: DataFrame, attributes: Iterable[str], only_readable: bool = False
+) -> tuple[list[Column], ColumnPacking]:
+    """Pack some columns into one array per type. With `only_readable`, fields such as bytes become null."""
     groups: dict[str, list[str]] = {}
     single: dict[str, Column] = {}
     as_json = []
     for name in attributes:
         kind = events.schema[name].dataType
+        column = (
+            _readable(kind, column_named(name))
+            if only_readable and isinstance(kind, _NESTED)
+            else column_named(name)
+        )
         if kind.typeName() in _PACKED_AS:
             groups.setdefault(_PACKED_AS[kind.typeName()], []).append(name)
         elif _VARIANT.search(kind.simpleString()):
-            single[name] = F.to_json(column_named(name), _JSON_OPTIONS)
+            single[name] = F.to_json(column, _JSON_OPTIONS)
             as_json.append(name)
         elif not isinstance(kind, T.NullType):
-            single[name] = column_named(name)
-    chosen = [F.col(name) for name in helpers if name in events.columns]
-    chosen += [
+            single[name] = column
+    chosen = [
         F.array(*(column_named(name).cast(to) for name in names)).alias(to) for to, names in groups.items()
     ]
     chosen += [column.alias(f"{_OWN}{number}") for number, column in enumerate(single.values())]
     arrays = {to: tuple(names) for to, names in groups.items()}
-    return events.select(*chosen), ColumnPacking(arrays, tuple(single), tuple(as_json))
+    return chosen, ColumnPacking(arrays, tuple(single), tuple(as_json))
+
+
+def _readable(kind: T.DataType, column: Column) -> Column:
+    """A field that no rule can name must not make the other fields of its column invalid."""
+    if isinstance(kind, T.StructType):
+        for field in filter(lambda one: _has_unreadable(one.dataType), kind):
+            name = "`" + field.name.replace("`", "``") + "`"
+            column = column.withField(name, _readable(field.dataType, column[field.name]))
+    elif isinstance(kind, T.ArrayType) and _has_unreadable(kind):
+        return F.transform(column, lambda one: _readable(kind.elementType, one))
+    elif isinstance(kind, T.MapType) and _has_unreadable(kind):
+        return F.transform_values(column, lambda _, one: _readable(kind.valueType, one))
+    elif _has_unreadable(kind):
+        return F.lit(None).cast("string")
+    return column
+
+
+def _has_unreadable(kind: T.DataType) -> bool:
+    if isinstance(kind, T.StructType):
+        return any(_has_unreadable(field.dataType) for field in kind)
+    if isinstance(kind, T.ArrayType | T.MapType):
+        return _has_unreadable(kind.elementType if isinstance(kind, T.ArrayType) else kind.valueType)
+    return ValueType(kind.typeName()).family is Family.BINARY
 
 
 def read_packed(

@@ -184,6 +184,11 @@ class PartsEngine:
         refused = {at: error for piece in pieces for at, error in piece.refused.items()}
         return BatchMatches(event[order], part_of[order], row[order], handle[order], refused)
 
+    @property
+    def has_windows(self) -> bool:
+        """Whether any rule has a validity window."""
+        return any(part.counts.windows for part in self.parts)
+
     def is_valid(self, found: BatchMatches, times_us: npt.NDArray[np.int64]) -> npt.NDArray[np.bool_]:
         """Return which matches are within the windows of their rules, given the time of each event."""
         is_valid = np.ones(len(found.row), np.bool_)

@@ -26,15 +26,16 @@ from pubsub_cluster.pipeline.io.frames import LINE, read_frames
 from pubsub_cluster.pipeline.io.listing import Listing
 from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, ROW, column_named, numbered, plain_file
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.column_types import ColumnTypes, TableColumn
-from pubsub_cluster.pipeline.matching.columns import columns_of, pack_columns, read_packed
+from pubsub_cluster.pipeline.matching.column_types import UNTYPED, ColumnTypes, TableColumn, ValueType
+from pubsub_cluster.pipeline.matching.columns import columns_of, packed_columns, read_packed
 from pubsub_cluster.pipeline.matching.csv_events import CsvReader
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader, read_documents
 from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, ID, KEPT, BatchReader, Events
 from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
 from pubsub_cluster.pipeline.matching.kept import kept_types, with_kept
-from pubsub_cluster.pipeline.matching.needs import Needs
+from pubsub_cluster.pipeline.matching.needs import CHANGE_TYPE, Needs
 from pubsub_cluster.pipeline.matching.plan import assign_files
+from pubsub_cluster.pipeline.matching.sorting import by_key_and_time, without_replaced
 from pubsub_cluster.readers.options import ReadOptions
 
 ROUTES = ("auto", "spark")
@@ -45,10 +46,15 @@ _CSV_ONLY = ("encoding", "separator", "quotes", "decimal", "header_line")
 
 
 class Feed(NamedTuple):
-    """A DataFrame, and the function that reads its batches in a worker."""
+    """A DataFrame, and the function that reads its batches in a worker.
+
+    `sent` makes its attributes from the user's DataFrame. `is_sorted` says that it is by key and time.
+    """
 
     frame: DataFrame
     read: BatchReader
+    sent: Sequence[Column] = ()
+    is_sorted: bool = False
 
 
 class EventInput(NamedTuple):
@@ -91,12 +97,9 @@ class EventInput(NamedTuple):
     def warnings(self) -> list[str]:
         """The notes, and lines about the attributes and the names to drop that have no column."""
         found = list(self.notes)
-        if names := self.without_column:
+        if not self.needs.has_all_columns and (names := self.without_column):
             shown = ", ".join(names[:_NAMES_SHOWN_MAX])
-            found.append(
-                f"{len(names):,} attribute(s) of the subscriptions have no column: {shown}. "
-                "`check_rules` names the rules"
-            )
+            found.append(f"{len(names):,} attribute(s) of the subscriptions have no column: {shown}")
         if self.columns and (names := self.needs.not_droppable(self.columns)):
             found.append(f"`drop` (--drop) names no column or field of the input: {', '.join(names)}")
         return found
@@ -115,15 +118,17 @@ class EventInput(NamedTuple):
         return [] if self.columns is None else self.needs.without_column(self.columns)
 
     @property
-    def types(self) -> ColumnTypes | None:
-        """The types of the attributes; None for JSON documents and CSV files."""
-        typed = [
-            column for column in self.columns or () if column.types and column.name not in self.needs.drop
+    def types(self) -> ColumnTypes:
+        """The types of the attributes. JSON documents have none, and a dropped column is always null."""
+        columns = [
+            one._replace(types=((one.name, ValueType("void")),)) if one.name in self.needs.drop else one
+            for one in self.columns or ()
         ]
-        return session_types(typed, self.feeds[0].frame.sparkSession) if typed else None
+        is_complete = bool(self.columns) and self.needs.has_all_columns
+        return session_types(columns, self.feeds[0].frame.sparkSession, is_complete)
 
     def check_columns(self) -> None:
-        """Raise `CallerError` if the table and the subscriptions have no attribute in common."""
+        """Raise `CallerError` if a stream's first files and the subscriptions have no attribute in common."""
         needs = self.needs
         reads_all = needs.everything or needs.any_attribute
         is_checked = needs.attributes and not reads_all and needs.id_kind is None
@@ -147,10 +152,14 @@ class EventInput(NamedTuple):
         }
 
 
-def session_types(columns: Sequence[TableColumn], spark: SparkSession) -> ColumnTypes:
+def session_types(
+    columns: Sequence[TableColumn], spark: SparkSession, is_complete: bool = True
+) -> ColumnTypes:
     """Return the types of some columns, with the session's settings."""
     is_case_sensitive = str(spark.conf.get("spark.sql.caseSensitive")).lower() == "true"
-    return ColumnTypes.of(columns, str(spark.conf.get("spark.sql.session.timeZone")), not is_case_sensitive)
+    return ColumnTypes.of(
+        columns, str(spark.conf.get("spark.sql.session.timeZone")), not is_case_sensitive, is_complete
+    )
 
 
 def frame_input(
@@ -174,12 +183,13 @@ def frame_input(
     made = [one.name for one in events.schema if json and one.metadata.get(TRANSPORT_KEY) == one.name]
     needs.keep_all_of(column.name for column in columns if column.name not in made)
     types = kept_types([events.drop(*made)], needs.keep, has_documents=json is not None)
-    events = with_kept(events, types).withColumn(ID, ids)
     if json is None:
-        found = EventInput([_table_feed(events, needs)], id_type, needs, columns)
+        feed = _table_feed(events.withColumn(ID, ids), needs, types, may_sort=True)
+        found = EventInput([feed], id_type, needs, columns)
     else:
-        documents = events.select(ID, F.col(json).cast("string").alias(LINE), *[KEPT] * bool(types))
-        found = EventInput([Feed(documents, read_documents)], id_type, needs, None, values=values)
+        line = F.col(json).cast("string").alias(LINE)
+        documents = with_kept(events, types).select(ids.alias(ID), line, *[KEPT] * bool(types))
+        found = EventInput([Feed(documents, read_documents, [line])], id_type, needs, None, values=values)
     return found._replace(notes=(*notes, *_unused_csv_options(csv)), kept_types=types)
 
 
@@ -207,10 +217,14 @@ def listed_input(
         raise CallerError(
             "JSON events have no fixed columns for `keep` to take", seen="*", remedy="Name the members."
         )
-    if needs.keep and listing.format != "ndjson":  # only Spark knows the types that the columns have for it
+    # Only Spark knows the types that kept columns have for it, and it sorts its own rows faster.
+    if (needs.keep or needs.is_backtest) and listing.format != "ndjson":
         may_be_direct = False
     footers = read_footers(listing, needs) if may_be_direct else "the options ask for it"
+    if isinstance(footers, Footers) and needs.keyed and CHANGE_TYPE in _names(footers.columns):
+        footers = "it is a change feed"
     if isinstance(footers, Footers):
+        needs.number_without(_names(footers.columns))
         found = _direct_input(spark, listing, footers, needs, tasks)
     else:
         frames, listing = read_frames(spark, listing, needs.schema, options)
@@ -223,6 +237,7 @@ def listed_input(
             if values is not None:
                 converted, notes = with_dates(frames, values)
                 frames = frames if is_text else converted
+            needs.number_without([] if is_text else [name for one in frames for name in one.columns])
             if needs.event_id is None:
                 frames = [
                     _number(one, listing) if with_ids else one.withColumn(ID, F.lit(0)) for one in frames
@@ -269,17 +284,22 @@ def _table_input(frames: list[DataFrame], needs: Needs) -> EventInput:
         frames = [frame.withColumn(ID, _ids(frame, needs)) for frame in frames]
     needs.keep_all_of(_names(columns))
     types = kept_types(frames, needs.keep, has_documents=needs.id_kind is not None)
-    feeds = [_table_feed(with_kept(frame, types), needs) for frame in frames]
+    feeds = [_table_feed(frame, needs, types, may_sort=len(frames) == 1) for frame in frames]
     return EventInput(feeds, id_type, needs, columns, kept_types=types)
 
 
-def _table_feed(frame: DataFrame, needs: Needs) -> Feed:
-    read = list(filter(needs.keeps, columns_of(frame)))
+def _table_feed(frame: DataFrame, needs: Needs, kept: Mapping[str, T.DataType], may_sort: bool) -> Feed:
+    read, in_order = list(filter(needs.keeps, columns_of(frame))), None
+    if needs.keyed is not None:
+        frame = without_replaced(frame, needs.keyed)
+        in_order = by_key_and_time(frame, needs) if needs.is_backtest and may_sort else None
+    frame = with_kept(frame if in_order is None else in_order, kept)
     for name in [one.name for one in read if needs.everything and one.kind == "binary"]:
         # As `streaming.client_form` does. Spark breaks the text into lines.
         frame = frame.withColumn(name, F.translate(F.base64(column_named(name)), "\r\n", ""))
-    packed, where = pack_columns(frame, _names(read))
-    return Feed(packed, partial(read_packed, where))
+    sent, where = packed_columns(frame, _names(read), only_readable=not needs.everything)
+    packed = frame.select(*[name for name in (ID, FILE, KEPT) if name in frame.columns], *sent)
+    return Feed(packed, partial(read_packed, where), sent, in_order is not None)
 
 
 def _ndjson_input(frames: list[DataFrame], needs: Needs, values: ReadOptions | None) -> EventInput:
@@ -300,7 +320,12 @@ def _csv_input(frames: list[DataFrame], listing: Listing, needs: Needs, options:
     survey = survey_csv(frames, options)
     if needs.id_kind is None:
         listing.without(survey.bad).check_readable()
-    columns = [TableColumn(one, "string", (one,)) for one in survey.columns]
+    needs.number_without(survey.columns)
+    name = needs.event_id
+    columns = [
+        TableColumn(one, "string", (one,), types=((one, UNTYPED), (f"{one}.", UNTYPED)))
+        for one in survey.columns
+    ]
     if needs.id_kind is None and (missing := needs.keep.keys() - survey.columns):
         raise CallerError("a column to keep is missing", seen=min(missing), limit=list(survey.columns))
     unused = needs.drop | {column.name for column in columns if not needs.keeps(column)}
@@ -322,7 +347,7 @@ def _ids(frame: DataFrame, needs: Needs) -> Column:
 def _number(frame: DataFrame, listing: Listing) -> DataFrame:
     """Add ids made of the file's number and the row's."""
     if FILE not in frame.columns:
-        raise CallerError("the rows of a table have no order to number them by", remedy="Give --event-id.")
+        return frame.withColumn(ID, F.monotonically_increasing_id())
     if ROW not in frame.columns:
         frame = numbered(frame, frame, FILE, ROW)
     numbers = frame.sparkSession.createDataFrame(

@@ -33,12 +33,12 @@ from pubsub_cluster.readers.partitions import partition_types, partition_value
 
 _SPARK_KEY = b"org.apache.spark."
 _SCHEMA_KEY = _SPARK_KEY + b"sql.parquet.row.metadata"
-_READ_DIFFERENTLY = ("binary", "large_binary", "duration", "extension")
+_READ_DIFFERENTLY = ("binary", "large_binary", "fixed_size_binary", "duration", "extension")
 """Types whose meaning depends on Spark's settings or on metadata that only Arrow reads."""
 _SPARK_TYPES = (
     (r"u?int\d", "long"), ("halffloat", "float"), ("decimal", "decimal"), ("(large_)?string", "string"),
     ("bool", "boolean"), ("date", "date"), ("timestamp.*tz=", "timestamp"), ("timestamp", "timestamp_ntz"),
-    ("struct", "struct"), ("map", "map"), ("null", "void"),
+    ("struct", "struct"), ("map", "map"), ("null", "void"), ("time", "time"),
 )  # fmt: skip
 
 
@@ -112,7 +112,9 @@ def _needs_spark(file: pq.ParquetFile, metadata: dict[bytes, bytes], needs: Need
     if re.search(rb'STRING":"char\(|"__COLLATIONS"', metadata.get(_SCHEMA_KEY, b"")):
         return "a CHAR column or a collation"
     # Without the kind, because Spark's settings can make text of a binary column.
-    kept = [field for field in file.schema_arrow if needs.keeps(_described(field)._replace(kind=""))]
+    kept = [
+        field for field in file.schema_arrow if needs.keeps(_described(field)._replace(kind="", types=()))
+    ]
     for name, stored in encoded_parquet_columns(file):  # Spark decodes it, or refuses it by name
         if any(field.name == name for field in kept):
             return f"a column of type {stored}"

@@ -6,6 +6,7 @@ rule must not take matches from the others. So a refused event is matched again 
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
@@ -25,6 +26,14 @@ from pubsub_cluster.protocol.batch.payload import Payload, payload_from_dicts
 from pubsub_cluster.protocol.batch.slicing import take_payload
 from pubsub_cluster.shm.catalogue.codec import further_attributes
 
+INVALID = "__psc_invalid"
+"""In a `LenientMatcher.repaired` event, this attribute has the `checksum_of` each column that was invalid."""
+
+
+def checksum_of(column: str) -> int:
+    """Return a number for a name, which a rule on any attribute would find if it were text."""
+    return zlib.crc32(column.encode())
+
 
 class LenientMatcher:
     """Matches the batches of one task.
@@ -41,12 +50,13 @@ class LenientMatcher:
         self._optional, self._notes = optional, notes
         self._reader = event_reader(EMPTY_SCHEMA, LIMITS)  # the schema declares no optional column
         self._naming: dict[str, npt.NDArray[np.int64]] = {}
+        self._repaired: dict[int, dict[str, Any]] = {}  # the latest events that lose only some columns
 
     def match(
         self, engine: PartsEngine, payload: Payload, at_us: int | None, matches_max: int | None = None
     ) -> BatchMatches:
         """Like `PartsEngine.match`. An event that is refused for some rules has the matches of the others."""
-        found = engine.match(payload, at_us, matches_max)
+        found, self._repaired = engine.match(payload, at_us, matches_max), {}
         if not found.refused or not self._optional:
             return found
         events, invalid = [], {}
@@ -56,9 +66,7 @@ class LenientMatcher:
                 invalid[at] = errors
         if not events:
             return found
-        repaired = payload_from_dicts(events)
-        repaired.header["times"] = time_kinds(payload.header)
-        again = engine.match(repaired, at_us)
+        again = engine.match(_encoded(events, payload), at_us)
         refused, is_kept = dict(found.refused), np.ones(len(again.event), np.bool_)
         bounds = np.searchsorted(again.event, np.arange(len(events) + 1)).tolist()
         for number, (at, errors) in enumerate(invalid.items()):
@@ -67,6 +75,9 @@ class LenientMatcher:
                 is_kept[own] &= ~np.isin(again.handle[own], self._handles_naming(engine, name))
                 if not self._optional[name]:
                     self._notes.add(_skipped(name, error))
+            if number not in again.refused:
+                valid = {name: one for name, one in events[number].items() if name not in errors}
+                self._repaired[at] = valid | {INVALID: list(map(checksum_of, errors))}
             named = (error for name, error in errors.items() if self._optional[name])
             if (reason := again.refused.get(number) or next(named, None)) is None:
                 del refused[at]
@@ -75,6 +86,15 @@ class LenientMatcher:
         again = again._replace(event=np.array(list(invalid))[again.event]).where(is_kept)
         place, part, row, handle = (np.concatenate([found[at], again[at]]) for at in range(4))
         return BatchMatches(place, part, row, handle, refused).where(np.argsort(place, kind="stable"))
+
+    def repaired(self, payload: Payload, found: BatchMatches) -> tuple[Payload, BatchMatches]:
+        """Take the latest call's invalid columns out of its events, which are then no longer refused."""
+        if not self._repaired:
+            return payload, found
+        places = range(payload.header["event_count"])
+        valid = dict(_decoded(payload, [at for at in places if at not in found.refused])) | self._repaired
+        refused = {at: error for at, error in found.refused.items() if at not in valid}
+        return _encoded([valid.get(at, {}) for at in places], payload), found._replace(refused=refused)
 
     def _remove_invalid(self, event: dict[str, Any]) -> dict[str, PubSubError]:
         """Remove what is invalid in the optional columns, and return the error of each such column."""
@@ -118,6 +138,12 @@ class LenientMatcher:
                 handles.append(engine.live_handles(number, rows_using(catalogue, np.flatnonzero(is_near))))
             self._naming[column] = np.concatenate(handles)
         return self._naming[column]
+
+
+def _encoded(events: list[dict[str, Any]], original: Payload) -> Payload:
+    payload = payload_from_dicts(events)
+    payload.header["times"] = time_kinds(original.header)
+    return payload
 
 
 def _overlap(one: str, other: str) -> bool:

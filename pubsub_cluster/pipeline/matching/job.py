@@ -9,16 +9,16 @@ from __future__ import annotations
 import time
 from collections.abc import Collection
 from functools import partial
+from typing import Any
 
 from pyspark.sql import DataFrame
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
 from pubsub_cluster.pipeline.io.frames import union_of
-from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN, Indexed, layers_of
+from pubsub_cluster.pipeline.layers import Indexed, Layers, layers_of
 from pubsub_cluster.pipeline.matching.conditions import condition_names
 from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.feeds import EventInput
@@ -26,9 +26,9 @@ from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import choose_plan
 from pubsub_cluster.pipeline.matching.reporting import reporter
-from pubsub_cluster.pipeline.matching.result_rows import ResultRows
+from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN, ResultRows
 from pubsub_cluster.pipeline.matching.shape import Shape, arrow_schema, opens_envelopes
-from pubsub_cluster.pipeline.matching.task import CLOCK, Describe, Forward, MatchOptions, match_batches
+from pubsub_cluster.pipeline.matching.task import CLOCK, MatchOptions, match_batches
 from pubsub_cluster.pipeline.outputs import with_inputs
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.protocol.queues import QueueSettings
@@ -58,50 +58,50 @@ def needs_of(
     )  # fmt: skip
 
 
+def batch_time(at_us: int | EventClock | None, frame: DataFrame) -> int | EventClock | None:
+    """Return `MatchOptions.at_us`. Spark keeps a micro-batch's time in the checkpoint, for a replay."""
+    return time.time_ns() // 1_000 if at_us is None and not frame.isStreaming else at_us
+
+
+def task_options(
+    events: EventInput, rows: ResultRows, *, envelope: str | None = None, **options: Any
+) -> MatchOptions:
+    """Return the `MatchOptions` of an input, given those that do not depend on it."""
+    needs, drop = events.needs, events.dropped_members
+    if opens_envelopes(events, envelope):  # these envelopes move their own members
+        drop |= {f"{place}.{name}" for place in (ENVELOPE, LOG_CONTEXT) for name in drop}
+    # JSON events have no columns that would show whether they are meant to have ids.
+    needs_ids = needs.event_id is not None and (events.columns is not None or needs.event_id != ID_COLUMN)
+    return MatchOptions(
+        rows=rows, keep=needs.keep, envelope=envelope, reporter=reporter(events.feeds[0].frame.sparkSession),
+        values=events.values, drop=drop, optional=needs.optional(events.columns or []), needs_ids=needs_ids,
+        **options,
+    )  # fmt: skip
+
+
 def match_input(
     events: EventInput,
-    generation: Indexed,
+    layers: Layers,
+    shape: Shape,
     *,
     at_us: int | EventClock | None = None,
-    ids: bool = False,
-    owners: bool = False,
     room_bytes: int | None = None,
-    strict: bool = False,
-    metadata: bool = False,
-    per_event: bool = False,
-    envelope: str | None = None,
-    tally: bool = False,
-    forward: Forward | None = None,
-    forwards_all: bool = False,
-    described: tuple[T.StructType, Describe] | None = None,
+    result_type: T.StructType | None = None,
+    **given: Any,
 ) -> DataFrame:
-    """Match an input that was made for the `needs_of` a generation. The caller has checked its columns.
+    """Match an input that was made for the `needs_of` some rules. The caller has checked its columns.
 
-    See `match_events`; from `tally` on, see `Shape` and `MatchOptions`.
+    `given` is for `task_options`. `result_type` is that of the option `describe`.
     """
-    layers = layers_of(generation)
-    if not (tally or described) and layers.has_conditions:  # a stream says so itself
-        warn(UNUSED_CLEAR_WHEN, PubSubWarning, may_raise=False)
     feeds, spark = events.feeds, events.feeds[0].frame.sparkSession
-    if at_us is None and feeds[0].frame.isStreaming:
-        # Spark sets this time for each micro-batch and keeps it in the checkpoint, so a replay has the same.
+    rows = shape.rows(events, layers) if result_type is None else ResultRows(arrow_schema(result_type))
+    result_type = result_type or shape.result_type(events, layers)
+    options = task_options(events, rows, at_us=batch_time(at_us, feeds[0].frame), **given)
+    if options.at_us is None:
         clock = F.unix_micros(F.current_timestamp())
         feeds = [feed._replace(frame=feed.frame.withColumn(CLOCK, clock)) for feed in feeds]
-    elif at_us is None:
-        at_us = time.time_ns() // 1_000
-    shape = Shape(ids, owners, metadata, per_event, opens_envelopes(events, envelope), tally)
-    result_type, describe = described or (shape.result_type(events, generation), None)
-    rows = ResultRows(arrow_schema(result_type)) if described else shape.rows(events, generation)
-    report = reporter(spark)
-    drop = events.dropped_members
-    if shape.entries:  # these envelopes move their own members
-        drop |= {f"{place}.{name}" for place in (ENVELOPE, LOG_CONTEXT) for name in drop}
-    options = MatchOptions(
-        at_us, rows, events.needs.keep, envelope, strict, report, forward, events.values, drop,
-        events.needs.optional(events.columns or []), forwards_all, describe,
-    )  # fmt: skip
     bundles = choose_plan(layers.layouts[0], room_bytes, spark).bundles
-    if forward is not None and len(bundles) > 1:
+    if options.forward is not None and len(bundles) > 1:
         raise CallerError(
             "a cluster cannot be the output, because the catalogue does not fit into a host's memory",
             seen=f"{len(bundles)} bundles, each of which would publish the event",
@@ -111,10 +111,12 @@ def match_input(
     # One task per partition and bundle. Every bundle refuses the same events, so only the first reports them.
     work = partial(match_batches, options=options)
     result = union_of(
-        frame.mapInArrow(partial(work, read=read, selection=selection, reports=bundle == 0), result_type)
+        feed.frame.mapInArrow(
+            partial(work, read=feed.read, selection=selection, reports=bundle == 0), result_type
+        )
         for bundle, selection in enumerate(select_layers(spark, layers, bundles))
-        for frame, read in feeds
+        for feed in feeds
     )
-    if per_event and len(bundles) > 1:
+    if shape.per_event and len(bundles) > 1:
         result = shape.merged(result)
     return with_inputs(result, [*events.places, layers.layouts[0].location])

@@ -81,6 +81,16 @@ def with_kept(frame: DataFrame, types: Mapping[str, T.DataType]) -> DataFrame:
     return frame.withColumn(KEPT, F.struct(*fields)) if fields else frame
 
 
+def has_column(frame: DataFrame, name: str) -> bool:
+    """Return whether a frame has a column, or a field of structs, with this name."""
+    return name in frame.columns or _found(frame, name)[1] != T.NullType()
+
+
+def kept_column(frame: DataFrame, name: str) -> Column:
+    """Return such a column or field."""
+    return _found(frame, name)[0]
+
+
 def _found(frame: DataFrame, name: str) -> tuple[Column, T.DataType]:
     """Return the column or the field of structs that has this name, with its type; or else null."""
     path = [name] if name in frame.columns else name.split(".")

@@ -14,10 +14,10 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.matching.column_types import TableColumn
 from pubsub_cluster.protocol.queues import QueueSettings
 
+CHANGE_TYPE = "_change_type"
+"""The column that marks the rows of a change feed."""
 # Kinds of column, by Spark's and Arrow's names, in which a rule on any attribute can find nothing.
-_WITHOUT_TEXT = frozenset(
-    {"long", "float", "double", "boolean", "bool", "binary", "yearmonthinterval", "calendarinterval"}
-)
+_WITHOUT_TEXT = frozenset({"long", "float", "double", "boolean", "bool", "binary"})
 
 
 class Needs:
@@ -41,12 +41,18 @@ class Needs:
     any_attribute : bool
         A subscription tests ``ANY ATTRIBUTE``, and so needs every column that can hold text.
     keyed : QueueSettings, optional
-        The job makes alerts. It also reads `key` and `order_by`, and an invalid value in a column that it
-        reads rejects the whole event, since an event that lacked the value could end an alarm.
+        The job makes alerts, so it also reads `key`, `order_by` and `CHANGE_TYPE`.
     conditions : iterable of str
         The attributes of the conditions that end alarms.
     clock : str, optional
         The attribute that `at_us` names.
+
+    Attributes
+    ----------
+    is_backtest : bool
+        The events must be sorted by key and time.
+    has_all_columns : bool
+        False for a stream of files, because later files may have further columns.
     """
 
     def __init__(
@@ -67,11 +73,12 @@ class Needs:
         self.schema, self.everything, self.event_id = schema, everything, event_id
         self.id_kind, self.any_attribute = id_kind, any_attribute
         self.keep = self._without_id(keep or {})
-        self.keyed, self.clock = keyed, clock
-        self._keys = [*_keys_of(keyed), *([] if clock is None else [("at_us", clock)])]
-        keys = (one for _, name in self._keys for one in _spellings(name))
+        self.keyed, self.clock, self.is_backtest, self.has_all_columns = keyed, clock, False, True
+        given = [("key", name) for name in key_names(keyed)] + [("order_by", keyed.order_by)] if keyed else []
+        self._keys = [(option, name) for option, name in [*given, ("at_us", clock)] if name is not None]
+        keys = [one for _, name in self._keys for one in _spellings(name)] + [CHANGE_TYPE] * bool(keyed)
         self.names = self.attributes.union(conditions, keys)
-        self._named, self._declared = _Names(self.names), _Names(schema.names)
+        self._named, self._required = _Names(self.names), _Names([*schema.names, *keys * bool(keyed)])
         self.drop = {drop} if isinstance(drop, str) else set(drop)
         if schema.closed and event_id is not None and event_id not in {*self.attributes, *schema.names}:
             self.drop.add(event_id)
@@ -81,6 +88,11 @@ class Needs:
         if self.keep.pop("*", None) is not None:
             every = {name: name for name in names if name not in self.drop}
             self.keep = self._without_id(every | self.keep)
+
+    def number_without(self, names: Collection[str]) -> None:
+        """Number the rows of a table whose columns have these names, if it lacks the default id column."""
+        if self.event_id == "event_id" and names and self.event_id not in names:
+            self.event_id = None
 
     def _without_id(self, keep: Mapping[str, str]) -> dict[str, str]:
         """The result has the id column already."""
@@ -95,16 +107,16 @@ class Needs:
         # Only invalid and paused rules can name bytes.
         if column.name in self.drop or (self.keyed is not None and column.is_binary):
             return False
-        is_searched = self.any_attribute and column.kind not in _WITHOUT_TEXT
+        is_searched = self.any_attribute and column.kind not in _WITHOUT_TEXT and not column.is_binary
         return is_searched or self._is_required(column.name) or self._named.concern(column.name)
 
     def optional(self, columns: Iterable[TableColumn]) -> dict[str, bool]:
         """Return the columns that are read only for some subscriptions, and whether one of these names it."""
-        read = (column.name for column in columns if self.keyed is None and self.keeps(column))
+        read = (column.name for column in columns if self.keeps(column))
         return {name: self._named.concern(name) for name in read if not self._is_required(name)}
 
     def _is_required(self, name: str) -> bool:
-        return self.everything or self.schema.closed or self._declared.concern(name)
+        return self.everything or self.schema.closed or self._required.concern(name)
 
     def without_column(self, columns: Iterable[TableColumn]) -> list[str]:
         """Return the subscriptions' attributes that no column can hold."""
@@ -126,15 +138,13 @@ class Needs:
         return [
             name
             for name in sorted(self.drop - {self.event_id})
-            if _not_held({name}, [column for column in columns if column.name in _prefixes(name)])
+            if _not_held({name}, [column for column in columns if column.name in prefixes_of(name)])
         ]
 
 
-def _keys_of(settings: QueueSettings | None) -> Iterator[tuple[str, str]]:
-    """Yield the attributes that the settings name, each after its option."""
-    for option in ("key", "order_by") if settings is not None else ():
-        given = getattr(settings, option) or ()
-        yield from ((option, name) for name in ([given] if isinstance(given, str) else given))
+def key_names(settings: QueueSettings) -> list[str]:
+    """Return the attributes of the key."""
+    return [settings.key] if isinstance(settings.key, str) else list(settings.key or ())
 
 
 def _spellings(key: str) -> set[str]:
@@ -144,9 +154,9 @@ def _spellings(key: str) -> set[str]:
 
 def _not_held(names: Iterable[str], columns: Iterable[TableColumn]) -> list[str]:
     paths = {path for column in columns for path in column.paths}
-    held = {prefix for path in paths for prefix in _prefixes(path)}
+    held = {prefix for path in paths for prefix in prefixes_of(path)}
     return sorted(
-        name for name in set(names) - held if not any(f"{one}." in paths for one in _prefixes(name))
+        name for name in set(names) - held if not any(f"{one}." in paths for one in prefixes_of(name))
     )
 
 
@@ -155,14 +165,14 @@ class _Names:
 
     def __init__(self, names: Iterable[str]) -> None:
         self._names = frozenset(names)
-        self._above = {prefix for name in self._names for prefix in _prefixes(name)}
+        self._above = {prefix for name in self._names for prefix in prefixes_of(name)}
 
     def concern(self, column: str) -> bool:
         """Return whether one of them is the column, or is inside or around it."""
-        return column in self._above or not self._names.isdisjoint(_prefixes(column))
+        return column in self._above or not self._names.isdisjoint(prefixes_of(column))
 
 
-def _prefixes(name: str) -> Iterator[str]:
+def prefixes_of(name: str) -> Iterator[str]:
     """Yield ``a``, ``a.b`` and ``a.b.c`` for ``a.b.c``."""
     yield from (name[:at] for at, character in enumerate(name) if character == ".")
     yield name

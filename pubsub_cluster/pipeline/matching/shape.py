@@ -33,7 +33,10 @@ _ADDED_BY_STREAMS = ("outcome", "batch_id", "generation")
 
 
 class Shape(NamedTuple):
-    """The optional columns of a result; see `match_events`. `tally` adds the rows of `TALLY_COLUMN`."""
+    """The optional columns of a result; see `match_events`. `tally` adds the rows of `TALLY_COLUMN`.
+
+    A result that `is_bare` is for `match`. It has no event ids, no rejects, and no handles beside ids.
+    """
 
     ids: bool = False
     owners: bool = False
@@ -42,11 +45,13 @@ class Shape(NamedTuple):
     entries: bool = False
     tally: bool = False
     is_keyed: bool = False
+    is_bare: bool = False
 
     @property
     def details(self) -> tuple[str, ...]:
         """The keys of `PLURALS` that the result has."""
-        wanted = {"handle": True, "id": self.ids, "owner": self.owners, "metadata": self.metadata}
+        has_handles = not (self.is_bare and self.ids)
+        wanted = {"handle": has_handles, "id": self.ids, "owner": self.owners, "metadata": self.metadata}
         return tuple(name for name in PLURALS if wanted[name])
 
     @property
@@ -56,7 +61,7 @@ class Shape(NamedTuple):
 
     def result_type(self, events: EventInput, generation: Indexed) -> T.StructType:
         """Return the result's columns; raises `CallerError` if a kept column has the name of another."""
-        fields = [T.StructField(ID_COLUMN, events.id_type)]
+        fields = [T.StructField(ID_COLUMN, events.id_type)] * (not self.is_bare)
         if self.entries:
             fields.append(T.StructField(ENTRY_COLUMN, T.IntegerType()))
         for name in self.details:
@@ -84,7 +89,7 @@ class Shape(NamedTuple):
                     + shell_word(f"{source}=its_{name}"),
                 )
             fields.append(T.StructField(name, events.kept_types.get(source, T.StringType())))
-        fields.append(T.StructField(REJECT_COLUMN, T.StringType()))
+        fields += [T.StructField(REJECT_COLUMN, T.StringType())] * (not self.is_bare)
         return T.StructType(fields + [T.StructField(TALLY_COLUMN, T.LongType())] * self.tally)
 
     def rows(self, events: EventInput, generation: Indexed) -> ResultRows:
@@ -105,13 +110,13 @@ class Shape(NamedTuple):
         arrays = [PLURALS[name] for name in self.details]
         keys = [ID_COLUMN, *[ENTRY_COLUMN] * self.entries]
         others = [name for name in result.columns if name not in (*keys, *arrays)]
-        apart = F.when(F.col(ID_COLUMN).isNull(), F.monotonically_increasing_id())  # rejects and tallies
+        apart = F.when(F.col(ID_COLUMN).isNull(), F.monotonically_increasing_id())  # also rejects and tallies
         groups = result.withColumn("__psc_apart", apart).groupBy(*keys, "__psc_apart")
         zipped = F.sort_array(F.flatten(F.collect_list(F.arrays_zip(*arrays)))).alias("__psc_all")
         merged = groups.agg(zipped, *(F.first(column_named(name)).alias(name) for name in others))
         return merged.select(
             [
-                F.when(F.col(ID_COLUMN).isNotNull(), F.col(f"__psc_all.{field.name}")).alias(
+                F.when(F.size("__psc_all") > 0, F.col(f"__psc_all.{field.name}")).alias(
                     field.name, metadata=field.metadata
                 )
                 if field.name in arrays

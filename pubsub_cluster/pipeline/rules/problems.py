@@ -54,7 +54,7 @@ class InvalidRule(NamedTuple):
 
 
 def refused_rows(layout: LayoutGeneration, spark: SparkSession | None) -> list[dict[str, Any]]:
-    """Return the rows that a layout's build has refused, with the keys of `fragments.COLUMNS`."""
+    """Return the rows that a layout's build has refused, with the keys of `reading.rows.COLUMNS`."""
     if not layout.facts.get("refused"):
         return []
     local = layout.folder / REFUSED_DIR  # a copy of a remote generation has only the parts

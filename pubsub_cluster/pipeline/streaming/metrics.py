@@ -32,9 +32,9 @@ def stream_metrics(session: SparkSession, checkpoint: str | Path, progress: Any)
     Returns
     -------
     Row or None
-        The ``events``, ``matches`` and ``rejected_rows`` of the micro-batch, and the number of
-        ``invalid_rules``. The report of an idle stream has zeros, and the last number of invalid rules.
-        None before the first micro-batch, and after 1,000 further ones.
+        The ``events``, ``matches`` and ``rejected_rows`` of the micro-batch, the ``late_events`` among
+        those rejected, and the number of ``invalid_rules``. The report of an idle stream has zeros, and the
+        last number of invalid rules. None before the first micro-batch, and after 1,000 further ones.
     """
     fields = (
         progress
@@ -46,4 +46,4 @@ def stream_metrics(session: SparkSession, checkpoint: str | Path, progress: Any)
     if record is None:
         return None
     counts = {name: getattr(record, name) * has_run for name in _OF_EVENTS}
-    return Row(**counts, invalid_rules=record.invalid_rules)
+    return Row(**counts, invalid_rules=record.invalid_rules, late_events=(record.late_events or 0) * has_run)

@@ -54,6 +54,8 @@ class BatchRecord(NamedTuple):
         With a key, the size of the alert state after it.
     invalid_rules : int
         All that were invalid during it. `rejects` has only those that it was the first to find.
+    late_events : int or None
+        With a key, those of the `rejected_rows` that were late.
     """
 
     batch_id: int
@@ -69,6 +71,7 @@ class BatchRecord(NamedTuple):
     notes: tuple[str, ...] = ()
     state_bytes: int | None = None
     invalid_rules: int = 0
+    late_events: int | None = None
 
     def as_json(self) -> dict[str, Any]:
         """Return the fields that apply."""

@@ -7,9 +7,8 @@ to a column's type raises `Misfit` with the reason, instead of silently matching
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from datetime import tzinfo
 from functools import partial
 from typing import Any, Final
 
@@ -40,14 +39,22 @@ from pubsub_cluster.language.expression import (
     relative,
     with_constants,
 )
-from pubsub_cluster.language.lint.mismatches import constants_of
+from pubsub_cluster.language.lint.mismatches import constants_of, nearest_name
 from pubsub_cluster.language.readings import plain, reading_of, readings_tested
+from pubsub_cluster.language.reference.computed import term_values
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.spellings import NUMBER_END
-from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
+from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US, YEAR_US
 from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.language.timestamps import DAY_US, timestamp_us
-from pubsub_cluster.pipeline.matching.column_types import TIMES, UNTYPED, ColumnTypes, Family, ValueType
+from pubsub_cluster.pipeline.matching.column_types import (
+    TIMES,
+    UNTYPED,
+    ColumnTypes,
+    Family,
+    ValueType,
+    time_zone,
+)
 from pubsub_cluster.pipeline.matching.flattening import needs_lost
 from pubsub_cluster.pipeline.typed.times import time_constant
 
@@ -55,19 +62,31 @@ _TYPED_TIME: Final = re.compile(r"""TIMESTAMP\s*\\?['"]([^'"\\]*)""", re.IGNOREC
 _TYPED_DATE: Final = re.compile(r"""DATE\s*\\?['"](\d{4}-\d\d-\d\d)\\?['"]""", re.IGNORECASE)
 _SQL_DIALECT: Final = re.compile(r'"dialect"\s*:\s*"(?:sql|servicebus)"')
 _CONSTANT_FAMILIES: Final = {bool: Family.BOOLEAN, int: Family.NUMBER, float: Family.NUMBER, str: Family.TEXT}
+_CLOCKS: Final = TIMES - {Family.DATE}
 _IGNORE_COLLATION: Final = frozenset({*WORD_OPERATORS, Operator.IN_NETWORK})
+_WITHOUT_OFFSET: Final = r"^ *[0-9]{4}-?[0-9]{2}-?[0-9]{2}([Tt ][0-9:.,]+)? *$"
+_HABITS: Final = {
+    "-": "To subtract, put spaces around the minus sign.",
+    ":": "Write a path into a VARIANT with dots and without a cast, as in payload.pm.",
+    "^(current_|now$|today$)": "Rules have no current time. Add it to the DataFrame as a column.",
+}
 _REMEDIES: Final = {
     Family.NUMBER: "Compare it with a number, without quotes.",
     Family.TEXT: "Put the constant in quotes, or write NUMBER(name) to read the text as a number.",
     Family.BOOLEAN: "Compare it with TRUE or FALSE, without quotes.",
     Family.OBJECT: "Name one of its fields.",
-    Family.BINARY: "Rules cannot read binary data. Convert the column, for example with hex().",
+    Family.BINARY: "Rules cannot read this type. Convert the column to text or numbers: bytes with hex(), "
+    "and a place to columns of latitude and longitude.",
     **dict.fromkeys(TIMES, "Compare it with a date or time, such as '2026-01-31' or '2026-01-31 09:30:00'."),
 }
 
 
 class Misfit(DomainError):
     """A rule cannot apply to a column of this type."""
+
+
+class UnknownColumn(DomainError):
+    """A rule names an attribute that no event of the table can have."""
 
 
 class Binder:
@@ -144,7 +163,9 @@ class Binder:
 
     def _column(self, path: Path, scope: str | None) -> tuple[Path, str, ValueType]:
         """Return a path as the table spells it, the attribute's full name, and its type."""
-        if self._schema.get(name := full_name(path, scope)) is not None:
+        if self._columns.lacks(name := full_name(path, scope)):
+            raise UnknownColumn(f"no column holds {cited(name)}", remedy=self._advice(name), attribute=name)
+        if self._schema.get(name) is not None:
             return path, name, UNTYPED
         name, kind = self._columns.find(name)
         if kind is None:
@@ -164,6 +185,13 @@ class Binder:
         if steps == list(relative(path, scope)):
             return path, name, kind
         return (*[ELEMENT] * isinstance(steps[0], int), *steps), name, kind
+
+    def _advice(self, name: str) -> str:
+        for pattern, advice in _HABITS.items():
+            if re.search(pattern, name, re.IGNORECASE):
+                return advice
+        near = nearest_name(name, [one for one, _ in self._columns.types])
+        return f"Did you mean {cited(near)}?" if near else "Name a column, or put text in quotes."
 
     def _atom(self, atom: Atom, scope: str | None) -> Expression:
         if atom.attribute is None:
@@ -185,8 +213,11 @@ class Binder:
             self._declare_time(name, kind)
             # As in arithmetic, a date counts days.
             return _converted(atom, lambda days: days * DAY_US) if kind.family is Family.DATE else atom
-        if kind.family is None or atom.operator in (Operator.EXISTS, Operator.NOT_EXISTS):
+        if atom.operator in (Operator.EXISTS, Operator.NOT_EXISTS):
             return atom
+        if kind.family is None:
+            is_local = self._columns.zone != "UTC" and self._schema.get(name) is None and atom.reading is None
+            return self._in_session_zone(atom) if is_local and Reading.TIME in readings_tested(atom) else atom
         reads_text = atom.is_on_text
         if kind.family in TIMES:
             self.declarations.setdefault(name, None)
@@ -215,7 +246,7 @@ class Binder:
             else:
                 self._as_times.add(name)
                 if self._columns.zone != "UTC":
-                    return self._in_session_zone(atom, name)
+                    return self._in_session_zone(atom)
         days = set(_TYPED_DATE.findall(self._written)) if self._is_sql() else set()
         if (constants := constants_of(atom)) and days.issuperset(constants):
             return replace(atom, reading=None)  # as after Spark's cast, a time counts as its day
@@ -225,22 +256,24 @@ class Binder:
             )
         return atom if is_on_times else plain(atom)
 
-    def _in_session_zone(self, atom: Atom, name: str) -> Expression:
-        """Compare the times in a string column, of which those without an offset are local."""
+    def _in_session_zone(self, atom: Atom) -> Expression:
+        """Compare the times in text or in untyped values, of which those without an offset are local."""
 
         def of(family: Family) -> Atom:
-            convert = partial(time_constant, family=family, zone=self._zone(name), is_cast=False)
+            convert = partial(time_constant, family=family, zone=time_zone(self._columns.zone), is_cast=False)
             return _converted(
                 atom, lambda one: convert(one) if reading_of(one, False) is Reading.TIME else one
             )
 
-        has_offset = Atom(atom.attribute, Operator.MATCHES, r":.*[A-Za-z+-]")
-        return Or((And((has_offset, of(Family.INSTANT))), And((Not(has_offset), of(Family.LOCAL_TIME)))))
+        is_local = Atom(atom.attribute, Operator.MATCHES, _WITHOUT_OFFSET)
+        return Or((And((is_local, of(Family.LOCAL_TIME))), And((Not(is_local), of(Family.INSTANT)))))
 
     def _time(self, constant: Any, name: str, kind: ValueType) -> Any:
         assert kind.family is not None
         if type(constant) is str:
-            if found := time_constant(constant, kind.family, self._zone(name), self._is_cast(constant)):
+            if found := time_constant(
+                constant, kind.family, time_zone(self._columns.zone), self._is_cast(constant)
+            ):
                 return found
         elif type(constant) is int:  # microseconds, unless it looks like seconds or 20260131
             is_time = (
@@ -304,6 +337,11 @@ class Binder:
                 raise _misfit(name, kind, what, "Cast one of them in the DataFrame.")
             if not is_pair or self.declarations.get(name) is None:
                 self._declare_time(name, kind)
+        summands = [*_summands(node.left), *_summands(node.right)] if not is_pair else []
+        clocks = [found[one][1:] for one in summands if one in found and found[one][2].family in _CLOCKS]
+        if clocks and any(_lacks_unit(one, found) for one in summands):
+            remedy = "A time counts microseconds. For seconds, write (later - earlier) / 1000000 > 3600."
+            raise _misfit(*clocks[0], "is in a sum with a number of unknown unit", remedy)
 
         def term(one: Term) -> Term:
             if isinstance(one, Arithmetic):
@@ -339,8 +377,20 @@ class Binder:
             raise _misfit(name, kind, what, "Cast it to TIMESTAMP in the DataFrame.")
         self.declarations[name] = wanted
 
-    def _zone(self, name: str) -> tzinfo:
-        return Attribute(name, DomainKind.TIMESTAMP, zone=self._columns.zone).time_zone
+
+def _summands(term: Term) -> list[Term]:
+    is_sum = isinstance(term, Arithmetic) and term.operator in "+-" and any(references(term))
+    return (
+        [*_summands(term.left), *_summands(term.right)] if isinstance(term, Arithmetic) and is_sum else [term]
+    )
+
+
+def _lacks_unit(summand: Term, found: Mapping[Reference, tuple[Reference, str, ValueType]]) -> bool:
+    """Return whether a number beside a time may be meant as seconds. A multiple of a million is not."""
+    if isinstance(summand, Reference):
+        return found[summand][2].family is Family.NUMBER
+    values = [] if any(references(summand)) else term_values(summand, {}, None)
+    return any(isinstance(one, int | float) and one % 10**6 and abs(one) < YEAR_US for one in values)
 
 
 def _pair_reading(reading: Reading | None, kind: ValueType) -> Reading | None:

@@ -34,13 +34,14 @@ from pubsub_cluster.pipeline.reading.rows import Rules, rows_of_changes
 from pubsub_cluster.pipeline.rules.opening import PRIVATE_FACT, build_private
 from pubsub_cluster.pipeline.rules.problems import InvalidRule, refused_rows
 from pubsub_cluster.pipeline.storage.layouts import release, stored_changes
-from pubsub_cluster.pipeline.typed.binding import Binder, Misfit
+from pubsub_cluster.pipeline.typed.binding import Binder, Misfit, UnknownColumn
 from pubsub_cluster.pipeline.typed.suspects import is_replaced, suspect_rows
 from pubsub_cluster.storage.layout_folder import LayoutGeneration, map_part
 
 Row = dict[str, Any]
 _Declarations = dict[str, Attribute | None]
 _TEXTS = ("expr", "clear_when")
+_CODES: dict[type, str] = {Misfit: "type_mismatch", UnknownColumn: "unknown_attribute"}
 
 
 class _Typed(NamedTuple):
@@ -58,7 +59,7 @@ _lock = threading.Lock()
 def typed_rules(
     rules: Layers, columns: ColumnTypes | None, spark: SparkSession | None, with_refused: bool = False
 ) -> tuple[Layers, list[InvalidRule]]:
-    """Return the rules as they apply to some columns, and the invalid ones. JSON events have no `columns`.
+    """Return the rules as they apply to some columns, and the invalid ones.
 
     The rules that `build` has refused count only `with_refused`, because it has reported them.
     """
@@ -154,7 +155,7 @@ def _bound(row: Row, columns: ColumnTypes, schema: Schema, limits: Limits) -> tu
             if (rewritten := binder.bind(tree, written)) != tree:
                 bound[key] = msgspec.json.encode(expression_to_json(rewritten)).decode()
         except CallerError as error:
-            code = "type_mismatch" if isinstance(error, Misfit) else error.code
+            code = _CODES.get(type(error), error.code)
             return row | {"error": f"{'in clear_when, ' * (key != 'expr')}{error}", "code": code}, {}
     return bound, binder.declarations
 

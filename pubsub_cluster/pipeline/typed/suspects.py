@@ -55,7 +55,9 @@ def suspect_rows(
     names = list(map(catalogue.attribute_name, range(catalogue.capacity.attributes)))
     # The last item stands for the attribute number -1, which is any attribute or none.
     expected = np.array([*(_expected_kind(name, columns, schema) for name in names), _ANY_KIND])
-    is_renamed = np.array([*(is_replaced(name, columns, schema) for name in names), False])
+    is_renamed = np.array(
+        [*(is_replaced(name, columns, schema) or columns.lacks(source_name(name)) for name in names), False]
+    )
     own, other, kind = (
         expected[table.predicate_attribute],
         expected[table.predicate_other],
@@ -86,16 +88,21 @@ def suspect_rows(
 def is_replaced(name: str, columns: ColumnTypes, schema: Schema) -> bool:
     """Return whether every rule that names an attribute is rewritten or refused because of that."""
     found, kind = columns.find(name := source_name(name))
+    if kind is None and "." in name:  # such as a coordinate of a place that rules cannot read
+        kind = columns.find(name.rpartition(".")[0])[1]
+        return kind is not None and kind.family in UNREADABLE
     return schema.get(name) is None and kind is not None and (found != name or kind.family in UNREADABLE)
 
 
 def _expected_kind(name: str, columns: ColumnTypes, schema: Schema) -> int:
     """Return the kind of constants with which a predicate on a stored attribute needs no binding."""
     reading, plain = split_name(name)
-    if schema.get(plain) is not None or (kind := columns.find(plain)[1]) is None or kind.family is None:
+    if schema.get(plain) is not None:
         return _ANY_KIND
     if reading is Reading.TIME and columns.zone != "UTC":  # its constants were read as times in UTC
         return _NO_KIND
+    if (kind := columns.find(plain)[1]) is None or kind.family is None:
+        return _ANY_KIND
     if reading is not Reading.PLAIN:
         return _ANY_KIND if kind.family in _FAMILIES[reading] else _NO_KIND
     return _NO_KIND if kind.width or kind.collation else _KINDS.get(kind.family, _NO_KIND)
