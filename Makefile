@@ -289,7 +289,7 @@ peers: $(VENV)/.installed-peers
 PARTS ?= service spark-costs first-run
 FIGURES_FLAGS ?= --keep
 FIGURES_service = benchmarks.service --seconds 20 --sizes 1000000 --rounds 1
-FIGURES_spark-costs = benchmarks.spark.costs --parts orders joins
+FIGURES_spark-costs = benchmarks.spark.costs --parts orders backtests joins
 FIGURES_first-run = benchmarks.breadth --only 'start/on 10,000' 'cold/on 10,000'
 
 # A part that fails does not stop the others.

@@ -166,6 +166,18 @@ BLOCKS: dict[str, Callable[[], str]] = {
         is_part=True,
         shows=lambda line: line["workload"].endswith("order lines"),
     ),
+    "spark-backtest": Table(
+        "spark_costs",
+        _part("spark-costs"),
+        {
+            "alerts": "alerts",
+            "backtest": "`match`, CPU s",
+            "pandas": "`applyInPandas`, CPU s",
+            "backtest / pandas": "relative to pandas",
+        },
+        is_part=True,
+        shows=lambda line: line["workload"].endswith("readings"),
+    ),
     "spark-joins": Table(
         "spark_costs",
         _part("spark-costs"),

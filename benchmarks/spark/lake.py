@@ -101,7 +101,9 @@ class Lake:
         """Match files into files."""
         paths, output = [str(self.folder(form, files, rows))], self._work / "matches"
         cost = _cost(
-            lambda: write_result(match_files(self._session, paths, self._layout, route=route), output),
+            lambda: write_result(
+                match_files(self._session, paths, self._layout, route=route, ids=False), output
+            ),
             files * rows,
         )
         table = pq.read_table(output / "outcome=match", columns=["event_id", "handle"])

@@ -114,14 +114,16 @@ class Jobs:
         """Return the seconds of matching files into files."""
         folder = str(write_events(self._work, events))
         return self._timed(
-            lambda: match_files(self._session, [folder], self._layout, at_us=NOW_US, tasks=tasks), events
+            lambda: match_files(self._session, [folder], self._layout, at_us=NOW_US, tasks=tasks, ids=False),
+            events,
         )
 
     def frame(self, events: int) -> float:
         """Return the seconds of matching a DataFrame, read from files, into files."""
         folder = str(write_events(self._work, events))
         return self._timed(
-            lambda: match_events(self._session.read.parquet(folder), self._layout, at_us=NOW_US), events
+            lambda: match_events(self._session.read.parquet(folder), self._layout, at_us=NOW_US, ids=False),
+            events,
         )
 
     def _timed(self, job: Callable[[], Any], events: int) -> float:

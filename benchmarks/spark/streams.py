@@ -250,11 +250,10 @@ def deduplicating(spark: SparkSession, folder: Path, layout: Path, events: pa.Ta
     found = match(
         spark.readStream.schema(columns).parquet(str(folder / "in")),
         layout,
-        ids=True,
         owners=True,
-        keep=["listing"],
+        keep=["event_id", "listing"],
     )
-    writer = found.dropDuplicates(["listing", "id"]).writeStream.trigger(processingTime="1 second")
+    writer = found.dropDuplicates(["listing", "rule_id"]).writeStream.trigger(processingTime="1 second")
     return writer.start(str(folder / "out"), checkpointLocation=str(folder / "checkpoint"))
 
 

@@ -2,7 +2,8 @@
 
 `orders` compares a whole job, which compiles its rules, with Spark SQL. `joins` compares matching against a
 built layout with Spark SQL and DuckDB, and `write_result` with a plain write. `build` compares a small build
-under two settings of Spark. `command` measures the fixed cost of a local command.
+under two settings of Spark. `command` measures the fixed cost of a local command. `backtests` compares a
+backtest with a pandas job.
 """
 
 from __future__ import annotations
@@ -11,15 +12,15 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from benchmarks.spark.costs import orders, small_command
+from benchmarks.spark.costs import backtests, orders, small_command
 from benchmarks.spark.costs.flights import Flights
 from pubsub_cluster.papers.common.measuring.runner import Options, Results, benchmark, option, positive
 from pubsub_cluster.pipeline.spark.session import local_session
 
 CORES = 2
-PARTS = ("orders", "joins", "build", "command")
-EXTRA_BUILD_ROUNDS = 4
-"""A small build takes only a second or two, so it can afford more rounds."""
+PARTS = ("orders", "backtests", "joins", "build", "command")
+EXTRA_SHORT_ROUNDS = 4
+"""A job that takes only a few seconds can afford more rounds."""
 
 
 @benchmark(
@@ -29,6 +30,7 @@ EXTRA_BUILD_ROUNDS = 4
     events=1_010_328,
     order_lines=orders.LINES,
     order_rules=orders.RULES,
+    readings=backtests.READINGS,
     rounds=3,
 )
 def main(options: Options) -> Iterator[Results]:
@@ -38,13 +40,17 @@ def main(options: Options) -> Iterator[Results]:
             with local_session(CORES) as spark:
                 sizes = options.order_lines, options.order_rules
                 yield orders.compare(spark, Path(scratch, "orders"), *sizes, options.rounds)
+        if "backtests" in options.parts:
+            with local_session(CORES) as spark:
+                rounds = options.rounds + EXTRA_SHORT_ROUNDS
+                yield backtests.compare(spark, Path(scratch, "backtests"), options.readings, rounds)
         if {"joins", "build"} & set(options.parts):
             with local_session(CORES) as spark:
                 flights = Flights(spark, Path(scratch), options.events)
                 if "joins" in options.parts:
                     yield from (flights.compare(count, options.rounds) for count in options.rules)
                 if "build" in options.parts:
-                    yield flights.small_build(options.rounds + EXTRA_BUILD_ROUNDS)
+                    yield flights.small_build(options.rounds + EXTRA_SHORT_ROUNDS)
         if "command" in options.parts:  # last, when the kernels are compiled
             yield small_command.measure(Path(scratch), options.rounds)
 

@@ -66,9 +66,13 @@ class Flights:
                 database.sql(joins.query(tables, self.events, "'{}'")).write_parquet(f"{output}/all.parquet")
 
         methods: dict[str, Callable[[str], object]] = {
-            WRITE: lambda output: write_result(match_files(spark, [events], layout), output),
-            PLAIN: lambda output: matches(match_files(spark, [events], layout)).write.parquet(output),
-            TRANSFORM: lambda output: frame.transform(match, layout).write.parquet(output),
+            WRITE: lambda output: write_result(match_files(spark, [events], layout, ids=False), output),
+            PLAIN: lambda output: matches(match_files(spark, [events], layout, ids=False)).write.parquet(
+                output
+            ),
+            TRANSFORM: lambda output: frame.transform(
+                match, layout, ids=False, keep=["event_id"]
+            ).write.parquet(output),
             SQL: lambda output: joined.write.parquet(output),
             DUCKDB: on_duckdb,
         }

@@ -148,8 +148,8 @@ def compare(spark: SparkSession, folder: Path, line_count: int, rule_count: int,
 
     def matched(output: str) -> None:
         lines = spark.read.parquet(str(folder / "lines"))
-        found = match(lines, spark.read.parquet(str(folder / "rules")), ids=True)
-        found.select("event_id", "id").write.parquet(output)
+        found = match(lines, spark.read.parquet(str(folder / "rules")))
+        found.selectExpr("event_id", "rule_id id").write.parquet(output)
 
     def joined(output: str) -> None:
         spark.read.parquet(str(folder / "lines")).createOrReplaceTempView("lines")
