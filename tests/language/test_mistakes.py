@@ -28,6 +28,8 @@ GUIDE = section("guides/rule-sets", "Mistakes and warnings")
 SCHEMA = Schema((Attribute("seen", "timestamp"), Attribute("label", "string")))
 # The kind of mistake, what was typed, what was meant, and the spelling that confirms the literal meaning.
 MISTAKES = [
+    ("sql_wildcard", "wind LIKE 'N_'", "wind LIKE 'N?'", "wind LIKE STRING 'N_'"),
+    ("sql_wildcard", "t LIKE 'Sm_th'", "t LIKE 'Sm?th'", "t LIKE STRING 'Sm_th'"),
     ("sql_wildcard", "title LIKE '%bike%'", "title LIKE '*bike*'", "title LIKE STRING '%bike%'"),
     ("interval_as_list", "rooms IN [1, 3]", "rooms IN (1, 3)", "rooms BETWEEN 1 AND 3"),
     ("bare_word", "city = Berlin", "city = 'Berlin'", "city = `Berlin`"),

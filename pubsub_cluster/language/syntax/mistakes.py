@@ -24,6 +24,7 @@ TIME_EXAMPLES: Final = "a date like 2026-01-31 or 2026-01-31T09:30:00+01:00"
 
 _SHOWN_LENGTH_MAX = 120
 _ESCAPED: Final = re.compile(r"\\.", re.DOTALL)
+_LONE_UNDERSCORE: Final = re.compile(r"(?<![^\W_]{2})_|_(?![^\W_]{2})")
 _CONTROL: Final = re.compile(r"[\a-\r]")
 _PATH: Final = re.compile(r"\A\*?[A-Za-z]:[\a-\r\\][a-z\\]\S|\A\\|\A[^ ]+[\a-\r][\w-]{1,64}\.[a-z]{2,4}\Z")
 # The two for paths read a pattern whose doubled backslashes have been replaced.
@@ -100,7 +101,8 @@ def without_escapes(regex: str) -> str:
 
 def _sql_wildcard(pattern: str) -> Mistake | None:
     used = set(_ESCAPED.sub("", pattern)) & set("%_*?")
-    if not used or used & set("*?"):
+    is_name = (pattern.islower() or pattern.isupper()) and not _LONE_UNDERSCORE.search(pattern)
+    if not used or used & set("*?") or (used == {"_"} and is_name):  # such as order_created
         return None
     plain = "" if "%" in used else ", or use = for the exact text"
     return Mistake(
