@@ -131,7 +131,7 @@ def match(
     # Only a backtest sends the kept columns to Python. Their numbers cannot collide with its own names.
     sent = {one: f"_{at}" for at, one in enumerate(names) if timing.settings or not is_column(one)}
     job = plan_job(generation, lambda rules: frame_input(events, timing.needs(rules, None, (), sent), json))
-    found = timing.run(job, shape, partial(match_rows, events), **options)
+    found = timing.run(job, shape, partial(match_rows, events, json), **options)
     path, kind = (
         ((), found.schema) if timing.settings else ((FOUND,), cast(StructType, found.schema[FOUND].dataType))
     )

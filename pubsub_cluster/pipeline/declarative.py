@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any, cast
@@ -93,7 +93,7 @@ def match_declaratively(
         F.date_format(F.timestamp_seconds(F.lit(0)), "VV").alias("zone"),
         F.regexp_extract_all(F.typeof(rows), F.lit(_COLLATED), 0).alias("collated"),
     )
-    found = with_matches(events, task, task.details, F.struct(rows.alias("rows"), settings.alias("settings")))
+    found = with_matches(events, task, task.details, {"rows": rows, "settings": settings})
     added = [F.col(FOUND)[name].alias(RULE_ID if name == "id" else name) for name in shape.details]
     taken = "|".join(map(re.escape, [FOUND, *keep]))
     every = [found.colRegex(f"`(?!(?:{taken})$).*`")] if "*" in keep else []
@@ -127,19 +127,19 @@ class _Task:
     ignores_case: bool
     strict: bool
     skips_invalid: bool
+    _made: list[Callable[[pa.RecordBatch], pa.Array]] = field(default_factory=list)  # once for each task
 
     @property
     def details(self) -> T.StructType:
         kinds = {name: T.LongType() if name == "handle" else T.StringType() for name in self.shape.details}
         return T.StructType([T.StructField(*one) for one in kinds.items()])
 
-    def __call__(self, batches: Iterator[pa.Array]) -> Iterator[pa.Array]:
-        match = None
-        for batch in batches:
-            match = match or self._matcher(batch.field("rows").type, batch.field("settings")[0].as_py())
-            yield match(batch.field("rows"))
+    def __call__(self, batch: pa.RecordBatch) -> pa.Array:
+        if not self._made:
+            self._made.append(self._matcher(batch["rows"].type, batch["settings"][0].as_py()))
+        return self._made[0](pa.RecordBatch.from_struct_array(batch["rows"]))
 
-    def _matcher(self, kind: pa.StructType, settings: dict[str, Any]) -> Callable[[pa.Array], pa.Array]:
+    def _matcher(self, kind: pa.StructType, settings: dict[str, Any]) -> Callable[[pa.RecordBatch], pa.Array]:
         columns = columns_in(cast(T.StructType, from_arrow_type(kind, prefer_timestamp_ntz=True)))
         collations = dict(re.findall(_COLLATED, ",".join(settings["collated"])))
         columns = [_with_collations(column, collations) for column in columns]

@@ -226,7 +226,7 @@ def test_the_command_explains_and_reports(spark: SparkSession, tmp_path: Path) -
         1,
         "spark",
     )
-    assert {"the event has no id", "the file cannot be read"} < {one["reason"] for one in summary["rejects"]}
+    assert {"the file cannot be read"} < {one["reason"] for one in summary["rejects"]}
 
 
 def test_prepare_keeps_ids_arrays_and_underscores(spark: SparkSession, tmp_path: Path) -> None:

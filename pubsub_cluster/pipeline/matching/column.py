@@ -1,6 +1,7 @@
 """Matches in a column function, so that Spark keeps the rows and only the rules' columns go to Python."""
 
-from collections.abc import Callable, Iterator
+import itertools
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, cast
 
@@ -10,8 +11,11 @@ from pyspark.sql import Column, DataFrame
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.pipeline.io.frames import union_of
+from pubsub_cluster.pipeline.io.frames import LINE, union_of
+from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.layers import Layers
+from pubsub_cluster.pipeline.matching.columns import packed_columns, read_packed
+from pubsub_cluster.pipeline.matching.documents import read_documents
 from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.events import ID, KEPT, BatchReader
 from pubsub_cluster.pipeline.matching.feeds import EventInput
@@ -23,10 +27,12 @@ from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.pipeline.storage.shipping import Selection
 
 RULE_ID, FOUND, _ROW = "rule_id", "__psc_found", "__psc_row"
+BATCHES_AT_ONCE = 4  # a reader of files gives a few thousand rows at a time, and each call has a fixed cost
 
 
 def match_rows(
     frame: DataFrame,
+    json: str | None,
     events: EventInput,
     rules: Layers,
     shape: Shape,
@@ -37,15 +43,23 @@ def match_rows(
 ) -> DataFrame:
     """Return each row of a frame once for each match, which is the struct `FOUND` in the given shape.
 
-    `events` is the frame's input.
+    `events` is the input of the frame, or of its column `json`.
     """
-    spark, [feed] = frame.sparkSession, events.feeds
+    spark = frame.sparkSession
     task = task_options(events, shape.rows(events, rules), at_us=batch_time(at_us, frame), **options)
-    has_clock = task.at_us is None or not feed.sent  # a struct cannot be empty
-    sent = F.struct(*feed.sent, *[F.unix_micros(F.current_timestamp()).alias(CLOCK)] * has_clock)
+    read: BatchReader = read_documents
+    if json is None:
+        # Spark reads plain arguments from a file's columns, which is faster than packing them row by row.
+        names = [one.name for one in events.columns or () if events.needs.keeps(one)]
+        sent, where = packed_columns(frame, names, only_readable=True, packs=False)
+        read = partial(read_packed, where)
+    else:
+        sent = {LINE: column_named(json).cast("string")}
+    if task.at_us is None or not sent:  # a function needs an argument
+        sent[CLOCK] = F.unix_micros(F.current_timestamp())
     kind, bundles = shape.result_type(events, rules), choose_plan(rules.layouts[0], room_bytes, spark).bundles
     finders = (
-        partial(map, partial(matches_by_row, feed.read, selection, task, reports=bundle == 0))
+        partial(matches_by_row, read, selection, task, reports=bundle == 0)
         for bundle, selection in enumerate(select_layers(spark, rules, bundles))
     )
     return union_of(with_matches(frame, find, kind, sent) for find in finders)
@@ -53,28 +67,34 @@ def match_rows(
 
 def with_matches(
     frame: DataFrame,
-    find: Callable[[Iterator[pa.Array]], Iterator[pa.Array]],
+    find: Callable[[pa.RecordBatch], pa.Array],
     kind: T.StructType,
-    sent: Column,
+    sent: Mapping[str, Column],
 ) -> DataFrame:
-    """Add the column `FOUND`. `find` turns batches of `sent` into lists of `kind`."""
+    """Add the column `FOUND`. `find` turns a batch of the columns `sent` into lists of `kind`."""
+    names = list(sent)
 
     def function(batches: Iterator[pa.Array]) -> Iterator[pa.Array]:  # Spark reads these annotations
-        return find(batches)
+        own = (pa.RecordBatch.from_arrays(list(one) if len(names) > 1 else [one], names) for one in batches)
+        count = 1
+        while group := list(itertools.islice(own, count)):
+            lists, first = find(pa.concat_batches(group)), 0
+            count = BATCHES_AT_ONCE if len(lists.values) < len(lists) else 1  # many matches take memory
+            for batch in group:
+                yield lists[first : (first := first + len(batch))]
 
     bare = T.StructType([T.StructField(one.name, one.dataType) for one in kind])  # Arrow returns no metadata
     # The name is in pyspark's module, but not in its type stubs.
-    return frame.select(
-        "*", F.explode(cast(Any, F).arrow_udf(function, T.ArrayType(bare))(sent)).alias(FOUND)
-    )
+    lists = cast(Any, F).arrow_udf(function, T.ArrayType(bare))(*sent.values())
+    return frame.select("*", F.explode(lists).alias(FOUND))
 
 
 def matches_by_row(
-    read: BatchReader, selection: Selection, options: MatchOptions, rows: pa.Array, reports: bool = True
+    read: BatchReader, selection: Selection, options: MatchOptions, rows: pa.RecordBatch, reports: bool = True
 ) -> pa.Array:
-    """Return a list of matches for each of some structs, whose fields are the columns that `read` takes."""
+    """Return a list of matches for each of some rows, which have the columns that `read` takes."""
     places = pa.StructArray.from_arrays([pa.array(np.arange(len(rows)))], [_ROW])
-    batch = pa.RecordBatch.from_struct_array(rows).append_column(KEPT, places)
+    batch = rows.append_column(KEPT, places)
     schema = options.rows.schema.append(pa.field(_ROW, pa.int64()))
     options = options._replace(
         rows=options.rows._replace(schema=schema), keep={**(options.keep or {}), _ROW: _ROW}
@@ -85,6 +105,6 @@ def matches_by_row(
     found = pa.Table.from_batches(batches, schema)
     offsets = found[_ROW].to_numpy().searchsorted(np.arange(len(rows) + 1))
     items = [one.combine_chunks() for one in found.columns[:-1]]
-    return pa.ListArray.from_arrays(
-        pa.array(offsets, pa.int32()), pa.StructArray.from_arrays(items, schema.names[:-1])
-    )
+    structs, is_empty = pa.StructArray.from_arrays(items, schema.names[:-1]), pa.array(np.diff(offsets) == 0)
+    # Spark passes over a null faster than over an empty list.
+    return pa.ListArray.from_arrays(pa.array(offsets, pa.int32()), structs, mask=is_empty)

@@ -85,17 +85,24 @@ def columns_in(schema: T.StructType) -> list[TableColumn]:
 
 
 def pack_columns(
-    events: DataFrame, attributes: Iterable[str], helpers: Collection[str] = (ID, FILE, KEPT)
+    events: DataFrame,
+    attributes: Iterable[str],
+    helpers: Collection[str] = (ID, FILE, KEPT),
+    only_readable: bool = False,
 ) -> tuple[DataFrame, ColumnPacking]:
     """Select the `helpers` that exist, and the `packed_columns`."""
-    packed, where = packed_columns(events, attributes)
-    return events.select(*[name for name in helpers if name in events.columns], *packed), where
+    packed, where = packed_columns(events, attributes, only_readable)
+    own = [name for name in helpers if name in events.columns]
+    return events.select(*own, *(column.alias(name) for name, column in packed.items())), where
 
 
 def packed_columns(
-    events: DataFrame, attributes: Iterable[str], only_readable: bool = False
-) -> tuple[list[Column], ColumnPacking]:
-    """Pack some columns into one array per type. With `only_readable`, fields such as bytes become null."""
+    events: DataFrame, attributes: Iterable[str], only_readable: bool = False, packs: bool = True
+) -> tuple[dict[str, Column], ColumnPacking]:
+    """Pack some columns into one array per type. With `only_readable`, fields such as bytes become null.
+
+    Without `packs`, each column stays by itself.
+    """
     groups: dict[str, list[str]] = {}
     single: dict[str, Column] = {}
     as_json = []
@@ -106,17 +113,15 @@ def packed_columns(
             if only_readable and isinstance(kind, _NESTED)
             else column_named(name)
         )
-        if kind.typeName() in _PACKED_AS:
+        if packs and kind.typeName() in _PACKED_AS:
             groups.setdefault(_PACKED_AS[kind.typeName()], []).append(name)
         elif _VARIANT.search(kind.simpleString()):
             single[name] = F.to_json(column, _JSON_OPTIONS)
             as_json.append(name)
         elif not isinstance(kind, T.NullType):
             single[name] = column
-    chosen = [
-        F.array(*(column_named(name).cast(to) for name in names)).alias(to) for to, names in groups.items()
-    ]
-    chosen += [column.alias(f"{_OWN}{number}") for number, column in enumerate(single.values())]
+    chosen = {to: F.array(*(column_named(name).cast(to) for name in names)) for to, names in groups.items()}
+    chosen |= {f"{_OWN}{number}": column for number, column in enumerate(single.values())}
     arrays = {to: tuple(names) for to, names in groups.items()}
     return chosen, ColumnPacking(arrays, tuple(single), tuple(as_json))
 

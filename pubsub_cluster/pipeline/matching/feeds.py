@@ -27,7 +27,7 @@ from pubsub_cluster.pipeline.io.listing import Listing
 from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, ROW, column_named, numbered, plain_file
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.column_types import UNTYPED, ColumnTypes, TableColumn, ValueType
-from pubsub_cluster.pipeline.matching.columns import columns_of, packed_columns, read_packed
+from pubsub_cluster.pipeline.matching.columns import columns_of, pack_columns, read_packed
 from pubsub_cluster.pipeline.matching.csv_events import CsvReader
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader, read_documents
 from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, ID, KEPT, BatchReader, Events
@@ -46,14 +46,10 @@ _CSV_ONLY = ("encoding", "separator", "quotes", "decimal", "header_line")
 
 
 class Feed(NamedTuple):
-    """A DataFrame, and the function that reads its batches in a worker.
-
-    `sent` makes its attributes from the user's DataFrame. `is_sorted` says that it is by key and time.
-    """
+    """A DataFrame, and the function that reads its batches in a worker. It may be sorted by key and time."""
 
     frame: DataFrame
     read: BatchReader
-    sent: Sequence[Column] = ()
     is_sorted: bool = False
 
 
@@ -187,9 +183,9 @@ def frame_input(
         feed = _table_feed(events.withColumn(ID, ids), needs, types, may_sort=True)
         found = EventInput([feed], id_type, needs, columns)
     else:
-        line = F.col(json).cast("string").alias(LINE)
+        line = column_named(json).cast("string").alias(LINE)
         documents = with_kept(events, types).select(ids.alias(ID), line, *[KEPT] * bool(types))
-        found = EventInput([Feed(documents, read_documents, [line])], id_type, needs, None, values=values)
+        found = EventInput([Feed(documents, read_documents)], id_type, needs, None, values=values)
     return found._replace(notes=(*notes, *_unused_csv_options(csv)), kept_types=types)
 
 
@@ -297,9 +293,8 @@ def _table_feed(frame: DataFrame, needs: Needs, kept: Mapping[str, T.DataType], 
     for name in [one.name for one in read if needs.everything and one.kind == "binary"]:
         # As `streaming.client_form` does. Spark breaks the text into lines.
         frame = frame.withColumn(name, F.translate(F.base64(column_named(name)), "\r\n", ""))
-    sent, where = packed_columns(frame, _names(read), only_readable=not needs.everything)
-    packed = frame.select(*[name for name in (ID, FILE, KEPT) if name in frame.columns], *sent)
-    return Feed(packed, partial(read_packed, where), sent, in_order is not None)
+    packed, where = pack_columns(frame, _names(read), only_readable=not needs.everything)
+    return Feed(packed, partial(read_packed, where), in_order is not None)
 
 
 def _ndjson_input(frames: list[DataFrame], needs: Needs, values: ReadOptions | None) -> EventInput:
