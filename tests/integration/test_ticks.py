@@ -10,6 +10,7 @@ from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits
 from tests.support.queue_items import drain
+from tests.support.scale import scaled
 
 SECOND_US, START_US = 10**6, 1_800_000_000 * 10**6
 SYMBOLS = ["ACME", "BOLT", 17, "CORE"]
@@ -85,7 +86,7 @@ def ticks(draw, prices, now_us, is_frame):
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_changes_give_the_same_notifications_and_counters_as_all_matches(cluster, seed):
     draw, prices, counts = random.Random(seed), dict.fromkeys(SYMBOLS, 100.0), Counter()
     with (

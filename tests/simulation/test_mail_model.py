@@ -14,6 +14,7 @@ from tests.simulation.lost_host import backup_path
 from tests.support.crowding import treat_keys_as_crowded
 from tests.support.notification_model import Model
 from tests.support.recovery import recover
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 STEPS = 120
@@ -173,7 +174,7 @@ class History:
         self.receive()
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(scaled(5, at_least=2)))
 @pytest.mark.parametrize("site", SITES)
 def test_the_cluster_sends_the_messages_of_the_model(site, seed):
     with SimulatedCluster(seed=seed, has_tuner=False, injected_clock=True) as cluster:
