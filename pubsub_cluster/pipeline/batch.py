@@ -136,15 +136,17 @@ def match(
         ((), found.schema) if timing.settings else ((FOUND,), cast(StructType, found.schema[FOUND].dataType))
     )
     added = {RULE_ID if one == "id" else one: one for one in kind.names if one not in sent.values()}
+    details = [column_named(*path, own).alias(name) for name, own in added.items()]
+    if names == every and every and not sent and added.keys().isdisjoint(map(str.lower, names)):
+        return found.select("*", *details).drop(FOUND)  # after a join, two columns may have one name
     columns = []
     for source, name in names.items():
         column = column_named(*path, sent[source]) if source in sent else kept_column(events, source)
         if name.lower() in added and name != source:
             raise CallerError("a kept column has the same name as a column of the result", seen=name)
         name = f"event_{name}" if name.lower() in added else name
-        columns.append(column if source not in sent and name == source and every else column.alias(name))
-    columns += [column_named(*path, own).alias(name) for name, own in added.items()]
-    return found.select(columns)
+        columns.append(column.alias(name))
+    return found.select(*columns, *details)
 
 
 def match_events(

@@ -36,6 +36,9 @@ def test_the_result_has_the_columns_of_the_events_and_needs_no_id(spark):
     assert again.columns == ["id", "event_owner", "pm", "event_rule_id", "rule_id", "owner"]
     assert again.count() == 3
     assert match(readings, SMOG, keep={"owner": "by"}, ids=False).columns == ["by", "handle"]
+    assert rows_of(match(readings.selectExpr("pm", "1 x", "2 x"), {"smog": "pm > 100"})) == [
+        (120, 1, 2, "smog")
+    ]
     assert match_events(readings, SMOG).columns == ["event_id", "handle", "id", "reject"]
 
 
@@ -76,7 +79,8 @@ def test_unknown_names_and_types_and_habits_from_sql_are_invalid(spark):
     events = spark.sql(f"""
         SELECT 20 celsius, 19 dew, DATE '2020-01-01' due, parse_json('{{"pm": 120}}') payload, 'NE' wind,
         TIMESTAMP '2026-01-01 10:00:00' placed, TIMESTAMP '2026-01-01 12:00:00' shipped, {PLACE} place,
-        named_struct('place', {PLACE}, 'stars', 4, 'keys', array(X'00')) shop, map('a', 1) labels
+        named_struct('place', {PLACE}, 'stars', 4, 'keys', array(X'00')) shop, map('a', 1) labels,
+        INTERVAL 1 DAY age, array(2D, 1D) position, named_struct('lat', 1D, 'lon', 2D) spot
     """)
     advice = {
         "celsius-dew < 2": "spaces around the minus",
@@ -92,11 +96,16 @@ def test_unknown_names_and_types_and_habits_from_sql_are_invalid(spark):
         "shipped - placed > dew": "/ 1000000",
         "place WITHIN 5 km OF (2, 1)": "GEOGRAPHY",
         "shop.place IS NOT NULL": "GEOGRAPHY",
+        "age > 3600": "interval to seconds",
+        "NOT EXISTS shop": "IS NULL",
+        "spot WITHIN 5 km OF (1, 2)": "POINT(",
+        "dew WITHIN 5 km OF (1, 2)": "POINT(",
     }
     valid = [
         "celsius - dew < 2", "payload.pm > 100", "payload.other IS NULL", "labels.b IS NULL",
         "(shipped - placed) / 1000000 > 3600", "shipped - placed > 3600 * 1000000", "shop.stars = 4",
-        "ANY ATTRIBUTE CONTAINS 'NE'", "wind LIKE 'N?'",
+        "ANY ATTRIBUTE CONTAINS 'NE'", "wind LIKE 'N?'", "position WITHIN 5 km OF (1, 2)",
+        "POINT(spot.lat, spot.lon) WITHIN 5 km OF (1, 2)", "shop IS NOT NULL",
     ]  # fmt: skip
     rules = [{"id": one, "expr": one} for one in [*advice, *valid]]
     rules.append({"id": "ending", "expr": "celsius > 1", "clear_when": "celcius < 1"})

@@ -40,13 +40,13 @@ TIMES = frozenset({Family.DATE, Family.LOCAL_TIME, Family.INSTANT})
 UNREADABLE = frozenset({Family.BINARY, Family.AMBIGUOUS})
 _FAMILIES: dict[str, Family | None] = {
     **dict.fromkeys(("byte", "short", "integer", "long", "float", "double", "decimal"), Family.NUMBER),
-    **dict.fromkeys(("string", "char", "varchar"), Family.TEXT),
+    **dict.fromkeys(("string", "char", "varchar", "time"), Family.TEXT),
     **dict.fromkeys(("struct", "map"), Family.OBJECT),
     "boolean": Family.BOOLEAN,
     "date": Family.DATE,
     "timestamp_ntz": Family.LOCAL_TIME,
     "timestamp": Family.INSTANT,
-    **dict.fromkeys(("variant", "void", "time", "daytimeinterval"), None),
+    **dict.fromkeys(("variant", "void"), None),
     "ambiguous": Family.AMBIGUOUS,
 }
 

@@ -76,7 +76,7 @@ _REMEDIES: Final = {
     Family.BOOLEAN: "Compare it with TRUE or FALSE, without quotes.",
     Family.OBJECT: "Name one of its fields.",
     Family.BINARY: "Rules cannot read this type. Convert the column to text or numbers: bytes with hex(), "
-    "and a place to columns of latitude and longitude.",
+    "an interval to seconds, and a place to columns of latitude and longitude.",
     **dict.fromkeys(TIMES, "Compare it with a date or time, such as '2026-01-31' or '2026-01-31 09:30:00'."),
 }
 
@@ -139,6 +139,16 @@ class Binder:
                 return replace(node, path=path)
             return replace(node, path=path, condition=self._node(node.condition, name))
         point = [self._reference(one, scope, len(node.point) == 2)[0].path for one in point_references(node)]
+        if len(point) == 1:
+            _, name, kind = self._column(point[0], scope)
+            is_position = (kind.is_array or "." in name) and kind.family in (Family.NUMBER, Family.TEXT)
+            if (
+                kind.family is not None
+                and not is_position
+                and self._columns.find(f"{name}.coordinates")[1] is None
+            ):
+                remedy = "Name the two numbers, as in POINT(place.lat, place.lon)."
+                raise _misfit(name, kind, "is neither a GeoJSON point nor a position", remedy)
         return replace(node, point=tuple(point))
 
     def _alternatives(self, nodes: Iterable[Expression], scope: str | None) -> list[Expression]:
@@ -214,6 +224,8 @@ class Binder:
             # As in arithmetic, a date counts days.
             return _converted(atom, lambda days: days * DAY_US) if kind.family is Family.DATE else atom
         if atom.operator in (Operator.EXISTS, Operator.NOT_EXISTS):
+            if kind.family is Family.OBJECT:
+                raise _misfit(name, kind, "EXISTS needs a plain value", "Write IS NOT NULL or IS NULL.")
             return atom
         if kind.family is None:
             is_local = self._columns.zone != "UTC" and self._schema.get(name) is None and atom.reading is None

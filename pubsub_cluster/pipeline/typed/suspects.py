@@ -18,7 +18,7 @@ from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKin
 from pubsub_cluster.language.readings import source_name, split_name
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.directory import Directory
-from pubsub_cluster.pipeline.matching.column_types import UNREADABLE, ColumnTypes, Family
+from pubsub_cluster.pipeline.matching.column_types import UNREADABLE, UNTYPED, ColumnTypes, Family
 from pubsub_cluster.pipeline.matching.engine import rows_using
 from pubsub_cluster.pipeline.typed.binding import Binder
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -55,6 +55,9 @@ def suspect_rows(
     names = list(map(catalogue.attribute_name, range(catalogue.capacity.attributes)))
     # The last item stands for the attribute number -1, which is any attribute or none.
     expected = np.array([*(_expected_kind(name, columns, schema) for name in names), _ANY_KIND])
+    is_object = np.array(
+        [*((columns.find(name)[1] or UNTYPED).family is Family.OBJECT for name in names), False]
+    )
     is_renamed = np.array(
         [*(is_replaced(name, columns, schema) or columns.lacks(source_name(name)) for name in names), False]
     )
@@ -65,6 +68,7 @@ def suspect_rows(
     )
 
     is_suspect = (own != _ANY_KIND) & (own != _value_kinds(catalogue)) & (kind != PredicateKind.EXISTS)
+    is_suspect |= is_object[table.predicate_attribute]
     is_numeric = (own == ValueKind.NUMBER) & (other == ValueKind.NUMBER)
     is_suspect = np.where(kind == PredicateKind.COMPARE, ~is_numeric, is_suspect)
     is_suspect &= ~np.isin(table.predicate_operator, CARRIER_NUMBERS)
