@@ -28,7 +28,7 @@ SITUATIONS = (
 # Each with the seed to try first. Any change of the coordinator may move it, which only costs time.
 NOTICED = {
     "hold-in-milliseconds": 7,
-    "delay-ignored": 29,
+    "delay-ignored": 36,
     "expired-keys-kept": 0,
     "no-final-checkpoint": 36,
     "failed-checkpoint-forgotten": 5,
