@@ -71,6 +71,7 @@ def told_in(rows):
     return sorted(
         (-1 if row["event_id"] is None else int(row["event_id"]), row["id"], row["owner"], row["state"])
         for row in rows
+        if not row.get("reject")
     )
 
 
