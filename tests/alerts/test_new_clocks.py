@@ -26,7 +26,7 @@ def test_only_a_long_rising_run_is_a_new_clock(versions, step_s, counting):
     for at, version in enumerate(versions):
         scale, rank = positions_of([version], 0)
         events = pa.record_batch({HASH: [7], LANE: [0], SCALE: scale.astype(np.int64), RANK: rank})
-        order, *records = in_order(events, newest, "t", 1_000 + at * step_s, Counter())
-        newest = np.concatenate(records)
+        order, *_, kept, renewed = in_order(events, newest, "t", 1_000 + at * step_s, Counter())
+        newest = np.concatenate([kept, renewed])
         found += [version] * len(order)
     assert found == counting

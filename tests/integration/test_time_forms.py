@@ -80,8 +80,8 @@ def test_a_spark_task_ignores_the_same_events_and_sorts_those_of_several_partiti
     def counting(batch, newest, lanes):
         scale, rank = positions_of([one["time"] for one in batch], now_s * 10**6)
         columns = {HASH: [1 + one["door"] for one in batch], LANE: lanes, SCALE: scale, RANK: rank}
-        order, *rest = in_order(pa.record_batch(columns), newest, "time", now_s, Counter())
-        return [batch[at]["n"] for at in order], np.concatenate(rest)
+        order, *_, kept, renewed = in_order(pa.record_batch(columns), newest, "time", now_s, Counter())
+        return [batch[at]["n"] for at in order], np.concatenate([kept, renewed])
 
     now_s, found = 1_800_000_000, []
     nothing = newest = records_of(np.zeros(0, np.uint64))
