@@ -108,7 +108,9 @@ class Publisher(User):
                 self.last_error = next(filter(None, errors))
                 if isinstance(self.last_error, PoisonBatchError):
                     self._rename(waiting)
-                await pause(RETRY_S)
+                # As clients do: resent sooner, the later batches would use up the quota of the first.
+                is_quota = isinstance(self.last_error, QuotaError)
+                await pause(max(RETRY_S, self.last_error.fields.get("retry_after_s", 0) if is_quota else 0))
 
     def _rename(self, waiting):
         """Give a poison batch a new id, since its refusal is final."""
