@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import random
 import socket
 import struct
 import threading
@@ -18,8 +19,11 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 def free_port() -> int:
-    with socket.create_server((LOOPBACK, 0)) as probe:
-        return probe.getsockname()[1]
+    """Return a port below the ephemeral range, which no connection takes while its server restarts."""
+    while True:
+        port = random.SystemRandom().randrange(10_000, 32_768)
+        with contextlib.suppress(OSError), socket.create_server((LOOPBACK, port)):
+            return port
 
 
 def tcp_cluster(listen: str | None = None, **settings: Any) -> Cluster:
