@@ -149,7 +149,8 @@ class Endings:
         )
 
 
-def _with_room[A: np.ndarray](array: A, count: int) -> A:
+def _with_room(array: np.ndarray, count: int) -> np.ndarray:
+    """Return `array` with at least `count` rows. It grows by `count`, so that it is seldom copied."""
     if count <= len(array):
         return array
-    return np.concatenate([array, np.empty((count, *array.shape[1:]), array.dtype)])  # type: ignore[return-value]
+    return np.concatenate([array, np.empty((count, *array.shape[1:]), array.dtype)])

@@ -41,6 +41,7 @@ _PACKED_AS = {
     "boolean": "boolean", "string": "string",
 }  # fmt: skip
 _VARIANT = re.compile(r"(?:^|[<,:])variant(?:$|[,>])")
+# Spark's default drops microseconds. In its patterns, XXX is the zone's offset.
 _JSON_OPTIONS = {"timestampFormat": "yyyy-MM-dd'T'HH:mm:ss.SSSSSSXXX"}
 
 
