@@ -1,5 +1,7 @@
 """`match` adds `rule_id` to a DataFrame's own rows, and no rule misses in silence."""
 
+import json
+
 import pytest
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
@@ -131,3 +133,39 @@ def test_times_in_variant_and_json_are_in_the_zone_of_the_session(shanghai):
     assert rows_of(match(typed, rules, keep=())) == [("day",), ("hour",)]
     windowed = [{"id": "r", "expr": "TRUE", "valid_until": "2026-01-01T03:00:00Z"}]
     assert match(events, windowed, json="body", at_us="at").count() == 4
+
+
+TIME_PAIRS = [  # at UTC+8, whether `start < end`
+    ("2026-01-01 09:00", "2026-01-01T02:00:00Z", True),
+    ("2026-01-01T02:00:00Z", "2026-01-01 09:00", False),
+    ("2026-01-01", "2025-12-31T17:00:00Z", True),
+    ("2026-01-01 09:00", 1767232800, True),
+    ("2026-01-01 09:00", "2026-01-01 08:00", False),
+    (1, 2, True),
+    ("b", "a", False),
+]
+
+
+def test_two_untyped_times_compare_in_the_zone_of_the_session(shanghai):
+    pairs = [{"n": n, "start": start, "end": end} for n, (start, end, _) in enumerate(TIME_PAIRS)]
+    bodies = [(one["n"], json.dumps(one | {"legs": [one]})) for one in pairs]
+    events = shanghai.createDataFrame([*bodies, (-1, "{")], "n long, body string")
+    earlier = [(n,) for n, (*_, is_earlier) in enumerate(TIME_PAIRS) if is_earlier]
+    for rule in "`start` < `end`", "ANY legs (`start` < `end`)", "NOT `start` >= `end`":
+        assert rows_of(match(events, {"r": rule}, json="body", strict=False).select("n")) == earlier
+    variants = events.where("n >= 0").select("n", F.parse_json("body").alias("v"))
+    assert rows_of(match(variants, {"r": "v.start < v.end"}).select("n")) == earlier
+    typed = variants.where("n = 0").withColumn("local", F.expr("TIMESTAMP_NTZ '2026-01-01 09:30:00'"))
+    rules = {"between": "v.start < local AND local < v.end", "text": "v.start SUFFIX '09:00'"}
+    assert rows_of(match(typed, rules, keep=())) == [("between",), ("text",)]
+
+
+def test_a_backtest_ends_an_alert_by_two_times_in_the_zone_of_the_session(shanghai):
+    due = ["2026-01-01T00:00:00Z", "2026-01-01T02:00:00Z", "2026-01-01T00:00:00Z"]
+    bodies = [
+        json.dumps({"k": 1, "n": n, "seen": "2026-01-01 09:00", "due": one}) for n, one in enumerate(due)
+    ]
+    events = shanghai.createDataFrame(zip(bodies), "body string")
+    rules = [{"id": "late", "expr": "`seen` > `due`", "clear_when": "`seen` < `due`"}]
+    found = match(events, rules, json="body", key="k", order_by="n", notify_cleared=True)
+    assert rows_of(found.select("sequence", "state")) == [(0, "matched"), (1, "cleared"), (2, "matched")]

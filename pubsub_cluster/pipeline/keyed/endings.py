@@ -72,7 +72,9 @@ class Endings:
 
     def begin(self, payload: Payload, rules: I8) -> None:
         """Take the next events, and the rules that they match."""
-        self._views = [Views(payload, part.schema, self._event_count + 1) for part in self._engine.parts]
+        self._views = [
+            Views(part.as_seen(payload), part.schema, self._event_count + 1) for part in self._engine.parts
+        ]
         self._event_count, self._view_count = self._event_count + (count := payload.header["event_count"]), 0
         self._resize_views(0, count)
         new = np.unique(rules[self._alerts[rules, k.CONDITION] == 0])

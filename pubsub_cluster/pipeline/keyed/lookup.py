@@ -99,8 +99,9 @@ class Lookup:
         def values(part: int, event: int) -> FlatEvent | None:
             if not events[DOCUMENT][event].is_valid:
                 return None
-            payload = from_documents(events.select([DOCUMENT, HEADER])[event : event + 1])
-            return next(exact_values(*payload[:2], [0], self.engine.parts[part].schema))
+            own = self.engine.parts[part]
+            payload = own.as_seen(from_documents(events.select([DOCUMENT, HEADER])[event : event + 1]))
+            return next(exact_values(*payload[:2], [0], own.schema))
 
         return values
 

@@ -20,10 +20,11 @@ import pyarrow as pa
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.directory import Directory, map_directory
 from pubsub_cluster.pipeline.layers import is_live
+from pubsub_cluster.pipeline.matching.column_types import time_zone
 from pubsub_cluster.pipeline.matching.fitting import FITTED_ITEMS_MAX, GENERATION, FittedLayout
+from pubsub_cluster.pipeline.matching.local_times import LOCAL_TIMES_FACT, with_offsets
 from pubsub_cluster.pipeline.storage.cache import HOLD_FILE
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch.payload import Payload
@@ -121,7 +122,7 @@ class PartsEngine:
         self._is_on_trial = follows_events
         directories = (map_directory(paths[idx]) for idx in part_idx)
         self.parts = [
-            _Part(*one, self.schema, follows_events) for one in zip(mapped, directories, strict=True)
+            _Part(*one, generation, follows_events) for one in zip(mapped, directories, strict=True)
         ]
         self.places, self._own_parts = [_Place()] * len(mapped), self.parts
         self._deltas: dict[Selection, PartsEngine] = {}
@@ -181,7 +182,7 @@ class PartsEngine:
             return BatchMatches(np.zeros(0, np.int64), none4, none4, np.zeros(0, np.int64), {})
         event, part_of, row, handle = (np.concatenate([piece[at] for piece in pieces]) for at in range(4))
         order = np.lexsort((handle, event))
-        refused = {at: error for piece in pieces for at, error in piece.refused.items()}
+        refused = {at: error for piece in pieces[::-1] for at, error in piece.refused.items()}
         return BatchMatches(event[order], part_of[order], row[order], handle[order], refused)
 
     @property
@@ -222,9 +223,18 @@ class _Part:
     """A mapped part with its engine."""
 
     def __init__(
-        self, mapped: MappedPart, directory: Directory | None, schema: Schema, follows_events: bool
+        self,
+        mapped: MappedPart,
+        directory: Directory | None,
+        generation: LayoutGeneration,
+        follows_events: bool,
     ) -> None:
-        self.catalogue, self.directory, self.schema = mapped.catalogue, directory, schema
+        self.catalogue, self.directory, self.schema = (
+            mapped.catalogue,
+            directory,
+            (schema := generation.schema),
+        )
+        self._local_times = generation.facts.get(LOCAL_TIMES_FACT)
         layout = mapped.layout
         if layout is None:
             layout = build_layout(self.catalogue, self.catalogue.capacity, 0, None, GENERATION)
@@ -237,6 +247,11 @@ class _Part:
         self.visibility = Visibility(mapped.catalogue)
         names = [self.catalogue.owner_name(idx) for idx in range(self.catalogue.capacity.owners)]
         self._owners = pa.array([*names, None], pa.string())
+
+    def as_seen(self, events: Payload) -> Payload:
+        """Return events as this part's rules and their endings must see them."""
+        zone, *names = self._local_times or [None]
+        return with_offsets(time_zone(zone), set(names), self.schema, LIMITS, events) if zone else events
 
     def is_visible(
         self, rows: npt.NDArray[np.int32], at_us: int | npt.NDArray[np.int64] | None
@@ -258,6 +273,7 @@ class _Part:
         self, events: Payload, first: int, at_us: int | None, number: int, matches_max: int | None
     ) -> BatchMatches:
         """Match events numbered from `first`; `number` is that of this part."""
+        events = self.as_seen(events)
         if (layout := self._fitted.layout_for(events, at_us)) is not self._attached:
             self.engine.attach_layout(GENERATION, layout)
             self._attached = layout

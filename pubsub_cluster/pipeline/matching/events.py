@@ -8,17 +8,22 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from types import MappingProxyType
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 import pyarrow as pa
 
-from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.protocol.batch import Buffer, Payload, payload_from_columns
+from pubsub_cluster.protocol.batch.decode import column_views, events_of_columns
+from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.from_arrow import utf8_of_arrow
+from pubsub_cluster.protocol.batch.payload import payload_from_dicts
+from pubsub_cluster.protocol.batch.slicing import take_payload
 
 ID = "__psc_id"
 """The helper column that carries event ids to the workers."""
@@ -89,6 +94,25 @@ def documents_of(payload: Payload) -> list[bytes]:
     offsets, data = payload.buffers
     text, bounds = bytes(data), np.frombuffer(offsets, np.int64).tolist()
     return [text[start:stop] for start, stop in itertools.pairwise(bounds)]
+
+
+def decoded_events(payload: Payload, positions: list[int]) -> Iterator[tuple[int, dict[str, Any]]]:
+    """Yield those events at `positions` that are well-formed objects."""
+    if (form := payload.header["format"]) == "columns":
+        yield from zip(positions, events_of_columns(column_views(*payload[:2]), positions), strict=True)
+        return
+    documents = documents_of(take_payload(payload, np.array(positions, np.int64)))
+    for at, document in zip(positions, documents, strict=True):
+        with suppress(EventError):
+            if isinstance(event := decode_event(document, form), dict):
+                yield at, event
+
+
+def encoded_events(events: list[dict[str, Any]], kinds: Mapping[str, str]) -> Payload:
+    """Undo `decoded_events`, given the `time_kinds` of their payload."""
+    payload = payload_from_dicts(events)
+    payload.header["times"] = kinds
+    return payload
 
 
 def column_payload(columns: Mapping[str, Any], count: int) -> Payload:

@@ -7,8 +7,7 @@ rule must not take matches from the others. So a refused event is matched again 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
@@ -18,12 +17,9 @@ from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.language.events import event_reader
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.matching.engine import LIMITS, BatchMatches, PartsEngine, rows_using
-from pubsub_cluster.pipeline.matching.events import documents_of
+from pubsub_cluster.pipeline.matching.events import decoded_events, encoded_events
 from pubsub_cluster.protocol.batch.datetimes import time_kinds
-from pubsub_cluster.protocol.batch.decode import column_views, events_of_columns
-from pubsub_cluster.protocol.batch.decode_rows import decode_event
-from pubsub_cluster.protocol.batch.payload import Payload, payload_from_dicts
-from pubsub_cluster.protocol.batch.slicing import take_payload
+from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.shm.catalogue.codec import further_attributes
 
 INVALID = "__psc_invalid"
@@ -60,13 +56,13 @@ class LenientMatcher:
         if not found.refused or not self._optional:
             return found
         events, invalid = [], {}
-        for at, event in _decoded(payload, sorted(found.refused)):
+        for at, event in decoded_events(payload, sorted(found.refused)):
             if errors := self._remove_invalid(event):
                 events.append(event)
                 invalid[at] = errors
         if not events:
             return found
-        again = engine.match(_encoded(events, payload), at_us)
+        again = engine.match(encoded_events(events, time_kinds(payload.header)), at_us)
         refused, is_kept = dict(found.refused), np.ones(len(again.event), np.bool_)
         bounds = np.searchsorted(again.event, np.arange(len(events) + 1)).tolist()
         for number, (at, errors) in enumerate(invalid.items()):
@@ -92,9 +88,12 @@ class LenientMatcher:
         if not self._repaired:
             return payload, found
         places = range(payload.header["event_count"])
-        valid = dict(_decoded(payload, [at for at in places if at not in found.refused])) | self._repaired
+        valid = (
+            dict(decoded_events(payload, [at for at in places if at not in found.refused])) | self._repaired
+        )
         refused = {at: error for at, error in found.refused.items() if at not in valid}
-        return _encoded([valid.get(at, {}) for at in places], payload), found._replace(refused=refused)
+        events = [valid.get(at, {}) for at in places]
+        return encoded_events(events, time_kinds(payload.header)), found._replace(refused=refused)
 
     def _remove_invalid(self, event: dict[str, Any]) -> dict[str, PubSubError]:
         """Remove what is invalid in the optional columns, and return the error of each such column."""
@@ -140,27 +139,8 @@ class LenientMatcher:
         return self._naming[column]
 
 
-def _encoded(events: list[dict[str, Any]], original: Payload) -> Payload:
-    payload = payload_from_dicts(events)
-    payload.header["times"] = time_kinds(original.header)
-    return payload
-
-
 def _overlap(one: str, other: str) -> bool:
     return f"{one}.".startswith(f"{other}.") or other.startswith(f"{one}.")
-
-
-def _decoded(payload: Payload, positions: list[int]) -> Iterator[tuple[int, dict[str, Any]]]:
-    """Yield those events at `positions` that are well-formed objects."""
-    form = payload.header["format"]
-    if form == "columns":
-        views = column_views(payload.header, payload.buffers)
-        yield from zip(positions, events_of_columns(views, positions), strict=True)
-        return
-    for at, document in zip(positions, documents_of(take_payload(payload, np.array(positions))), strict=True):
-        with suppress(EventError):
-            if isinstance(event := decode_event(document, form), dict):
-                yield at, event
 
 
 def _skipped(column: str, error: PubSubError) -> str:

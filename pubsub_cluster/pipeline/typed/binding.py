@@ -96,12 +96,15 @@ class Binder:
     ----------
     declarations : dict of str to Attribute or None
         How the rewritten rule needs the attributes that may hold times to be declared; None for not at all.
+    local_times : set of str
+        The attributes that it needs to see with offsets (`pipeline.matching.local_times`).
     """
 
     def __init__(self, columns: ColumnTypes, schema: Schema) -> None:
         self._columns, self._schema = columns, schema
         self.declarations: dict[str, Attribute | None] = {}
         self._as_times: set[str] = set()
+        self.local_times: set[str] = set()
         self._written = ""
 
     def bind(self, expression: Expression, written: bytes = b"") -> Expression:
@@ -117,6 +120,11 @@ class Binder:
                 )
         self.declarations |= dict.fromkeys(self._as_times)
         return bound
+
+    @property
+    def needs_layer(self) -> bool:
+        """Whether a rule that is not rewritten must still be compiled apart from the stored ones."""
+        return bool(self.local_times) or any(self.declarations.values())
 
     def _node(self, node: Expression, scope: str | None) -> Expression:
         if isinstance(node, Atom):
@@ -214,7 +222,7 @@ class Binder:
             atom = replace(atom, attribute=str(attribute))
         if atom.other is not None:
             [other], other_name, other_kind = self._column((atom.other,), scope)
-            self._pair(name, kind, other_name, other_kind, atom.operator, atom.ignore_case)
+            self._pair(atom, name, kind, other_name, other_kind)
             return replace(atom, other=str(other), reading=_pair_reading(atom.reading, kind))
         if atom.reading is Reading.NUMBER:
             self._reference(Reference((str(attribute),), as_number=True), scope, True)
@@ -305,16 +313,15 @@ class Binder:
         return self._written.startswith('"') or bool(_SQL_DIALECT.search(self._written))
 
     def _pair(
-        self,
-        name: str,
-        kind: ValueType,
-        other: str,
-        other_kind: ValueType,
-        operator: Operator,
-        is_folded: bool = False,
+        self, node: Atom | Comparison, name: str, kind: ValueType, other: str, other_kind: ValueType
     ) -> None:
         """Check a comparison of two attributes."""
         families, both = {kind.family, other_kind.family}, ((name, kind), (other, other_kind))
+        operator, is_folded = node.operator, isinstance(node, Atom) and node.ignore_case
+        is_untyped = None in families or (families == {Family.TEXT} and not self._is_sql())
+        is_local = self._columns.zone != "UTC" and not (self._schema.get(name) and self._schema.get(other))
+        if is_untyped and is_local and node.reading in (None, Reading.TIME):
+            self.local_times |= {name, other}
         if None in families:
             return
         if families <= TIMES:
@@ -340,7 +347,7 @@ class Binder:
         is_pair = read == [node.left, node.right] and not any(one.as_number for one in read)
         found = {one: self._reference(one, scope, not is_pair) for one in read}
         if is_pair:
-            self._pair(*found[read[0]][1:], *found[read[1]][1:], node.operator)
+            self._pair(node, *found[read[0]][1:], *found[read[1]][1:])
             node = replace(node, reading=_pair_reading(node.reading, found[read[0]][2]))
         times = {name: kind for _, name, kind in found.values() if kind.family in TIMES}
         for name, kind in times.items():

@@ -29,6 +29,7 @@ from pubsub_cluster.pipeline.building.declared_columns import column_linter
 from pubsub_cluster.pipeline.directory import NO_ROW, REMOVED, map_directory, name_of
 from pubsub_cluster.pipeline.layers import ADDED_FACT, LAYER_FACT, Layers, is_absent
 from pubsub_cluster.pipeline.matching.column_types import ColumnTypes
+from pubsub_cluster.pipeline.matching.local_times import LOCAL_TIMES_FACT
 from pubsub_cluster.pipeline.reading.cells import expression_bytes
 from pubsub_cluster.pipeline.reading.rows import Rules, rows_of_changes
 from pubsub_cluster.pipeline.rules.opening import PRIVATE_FACT, build_private
@@ -104,21 +105,26 @@ def _typed(
     if columns is None:
         return _Typed([], [], list(map(InvalidRule.of, refused)))
     admitted = [] if _is_from_build(layout) else list(_admitted(refused, layout, columns))
-    groups: list[tuple[_Declarations, list[Row]]] = []
+    groups: list[tuple[_Declarations, set[str], list[Row]]] = []
     for row in [*_suspects(layout, columns, limits, spark), *admitted]:
-        bound, wanted = _bound(row, columns, layout.schema, limits)
-        if bound == row and not any(wanted.values()) and "code" not in row:
+        bound, binder = _bound(row, columns, layout.schema, limits)
+        if bound == row and not binder.needs_layer and "code" not in row:
             continue
-        # Rules share a layer unless they need different declarations of one attribute.
-        fitting = (one for one in groups if all(one[0].get(name, it) == it for name, it in wanted.items()))
-        if (group := next(fitting, None)) is None:
-            groups.append(group := ({}, []))
-        group[0].update(wanted)
-        group[1].append(bound)
+        # Rules share a layer unless they need different declarations of one attribute, or different events.
+        for declarations, names, rows in groups:
+            fits = all(declarations.get(name, it) == it for name, it in binder.declarations.items())
+            if fits and bool(names) == bool(binder.local_times):
+                declarations |= binder.declarations
+                names |= binder.local_times
+                rows.append(bound)
+                break
+        else:
+            groups.append((binder.declarations, binder.local_times, [bound]))
     layouts: list[LayoutGeneration] = []
-    for declarations, rows in groups:
+    for declarations, names, rows in groups:
         attributes = (*layout.schema.attributes, *filter(None, declarations.values()))
-        facts = {LAYER_FACT: True, ADDED_FACT: 0 if layouts else len(admitted)}
+        facts: dict[str, Any] = {LAYER_FACT: True, ADDED_FACT: 0 if layouts else len(admitted)}
+        facts |= {LOCAL_TIMES_FACT: [columns.zone, *names]} if names else {}
         schema = dataclasses.replace(layout.schema, attributes=attributes)
         layouts.append(build_private(Rules(rows, schema, limits), facts, is_delta=True)[0])
     misfits, ids = (
@@ -133,8 +139,8 @@ def _suspects(
     layout: LayoutGeneration, columns: ColumnTypes, limits: Limits, spark: SparkSession | None
 ) -> Iterator[Row]:
     def is_unchanged(condition: bytes) -> bool:
-        bound, wanted = _bound(row := {"expr": condition.decode()}, columns, layout.schema, limits)
-        return bound == row and not wanted
+        bound, binder = _bound(row := {"expr": condition.decode()}, columns, layout.schema, limits)
+        return bound == row and not (binder.declarations or binder.local_times)
 
     handles: set[int] = set()
     for path in layout.paths:
@@ -146,8 +152,8 @@ def _suspects(
             yield from rows_of_changes(one for one in changes if one.handle in handles and one.enabled)
 
 
-def _bound(row: Row, columns: ColumnTypes, schema: Schema, limits: Limits) -> tuple[Row, _Declarations]:
-    """Return a rule for these columns, or with its error, and the declarations that it needs."""
+def _bound(row: Row, columns: ColumnTypes, schema: Schema, limits: Limits) -> tuple[Row, Binder]:
+    """Return a rule for these columns, or with its error, and the binder that knows what it needs."""
     binder, bound = Binder(columns, schema), dict(row)
     for key in filter(row.get, _TEXTS):
         try:
@@ -156,8 +162,9 @@ def _bound(row: Row, columns: ColumnTypes, schema: Schema, limits: Limits) -> tu
                 bound[key] = msgspec.json.encode(expression_to_json(rewritten)).decode()
         except CallerError as error:
             code = _CODES.get(type(error), error.code)
-            return row | {"error": f"{'in clear_when, ' * (key != 'expr')}{error}", "code": code}, {}
-    return bound, binder.declarations
+            refused = row | {"error": f"{'in clear_when, ' * (key != 'expr')}{error}", "code": code}
+            return refused, Binder(columns, schema)
+    return bound, binder
 
 
 def _admitted(refused: list[Row], layout: LayoutGeneration, columns: ColumnTypes) -> Iterator[Row]:

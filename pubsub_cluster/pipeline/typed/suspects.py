@@ -146,6 +146,6 @@ def _is_plain_check(shape: Predicate, columns: ColumnTypes, schema: Schema) -> b
     if any(isinstance(predicate, Atom) for predicate, _ in predicates_of(check)):
         return False
     try:
-        return binder.bind(check, b'"') == check and not any(binder.declarations.values())
+        return binder.bind(check, b'"') == check and not binder.needs_layer
     except CallerError:
         return False
