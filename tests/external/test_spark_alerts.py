@@ -108,6 +108,7 @@ def test_alerts_survive_edits_and_killed_executors_and_drivers(tmp_path, kafka):
             send_until("out/batch_id={}")
         job.wait_for(has_caught_up)
         job.stop()
+        history.receive(wait_s=3)
         assert not base.exists() and len(history.told) > 1_000
         assert told_in(pq.read_table(hosts.lake / "out").to_pylist()) == history.told
 
@@ -135,7 +136,8 @@ def test_keyed_alerts_following_and_scale_out_on_a_hadoop_file_system(tmp_path, 
             options = "--tenant scaled --checkpoint scaled --once --kafka-option minPartitions=6"
             shown = driver.pipeline(f"stream {topics} --cluster --data {cluster.data_dir} {options}")
             assert "needs every event" in shown
-        twin.publish([{}])
+        history.receive(wait_s=3)
+        twin.receive(wait_s=3)
         rows = [json.loads(one.value()) | {"message_key": one.key()} for one in kafka.messages("told")]
         assert told_in(rows) == history.told == twin.told
         of_one_room = [int(row["event_id"]) for row in rows if row["message_key"] == b"1"]

@@ -56,7 +56,12 @@ class History:
 
     def publish(self, events, **options):
         self.client.publish(events, **options)
-        while items := self.client.queue_receive(QUEUE, max=1_000):
+        self.receive()
+        return events
+
+    def receive(self, wait_s=0):
+        """On a real clock, the alarms of a removed rule are cleared in the background."""
+        while items := self.client.queue_receive(QUEUE, max=1_000, wait_s=wait_s):
             self.told += [
                 (one.event.get("event_id", -1), name, one.owner, one.state or "matched")
                 for one in items
@@ -64,7 +69,6 @@ class History:
             ]
             self.client.queue_ack(QUEUE, items)
         self.told.sort()
-        return events
 
 
 def told_in(rows):
