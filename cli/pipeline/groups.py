@@ -16,7 +16,7 @@ from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.outputs import check_output
 
 if TYPE_CHECKING:
-    from pubsub_cluster.pipeline.groups.files import RejectedFile
+    from pubsub_cluster.pipeline.groups.job import RejectedFile
     from pubsub_cluster.tuner.multicast.groups import Groups
 
 METHODS = ("forgy", "pairwise", "spanning-tree")
@@ -81,8 +81,7 @@ def groups(
     check_output(output, output_kinds.GROUPS, [*event_paths, layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores, [*event_paths, layout_dir]))
-        from pubsub_cluster.pipeline.groups.files import open_events, write_groups
-        from pubsub_cluster.pipeline.groups.job import find_groups
+        from pubsub_cluster.pipeline.groups.job import find_groups, open_events, write_groups
         from pubsub_cluster.tuner.multicast.groups import GroupOptions
 
         names = [name.strip() for name in attributes.split(",") if name.strip()]

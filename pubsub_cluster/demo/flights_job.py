@@ -23,18 +23,17 @@ from pyspark.sql import types as T
 
 from pubsub_cluster.demo.flight_tables import JOINS, data_folder, flights_schema
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.io.listing import literal
-from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.paths import absolute, escape_glob
 from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, numbered, plain_file, with_positions
-from pubsub_cluster.pipeline.outputs import check_output
+from pubsub_cluster.pipeline.outputs import check_output, check_shared
 from pubsub_cluster.pipeline.prepare.events import EVENTS_FOLDER, PreparedEvents
-from pubsub_cluster.pipeline.prepare.output import Output
 from pubsub_cluster.pipeline.prepare.tables import (
     CORRUPT,
     EVENT_ID,
     PROBLEM,
     PROBLEMS,
     REJECTED,
+    Output,
     Transform,
     good_events,
     rejected_values,
@@ -44,7 +43,6 @@ from pubsub_cluster.pipeline.prepare.tables import (
 from pubsub_cluster.pipeline.spark.features import is_local
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, remove, scratch_folder, writing_into
 from pubsub_cluster.pipeline.storage.remote import ConnectPath
-from pubsub_cluster.pipeline.storage.sharing import check_shared
 
 MISSING = "NA"
 _KEY = "_key_"
@@ -182,7 +180,7 @@ def _read_csv(spark: SparkSession, path: Path, shared: Location) -> DataFrame:
     with path.open(encoding="utf-8-sig", errors="replace", newline="") as file:  # Spark would need a job
         names = [name or f"_c{at}" for at, name in enumerate(next(csv.reader(file), []))]
     columns = T.StructType([T.StructField(name, T.StringType()) for name in (*names, CORRUPT)])
-    table = reader.csv(literal(str(shared)), columns, columnNameOfCorruptRecord=CORRUPT)
+    table = reader.csv(escape_glob(str(shared)), columns, columnNameOfCorruptRecord=CORRUPT)
     return with_positions(table, "csv").withColumn(FILE, plain_file())
 
 

@@ -8,8 +8,6 @@ Start with `batch`, which has `match` for tables. `stream` has `match_stream`, a
 a running cluster.
 """
 
-from __future__ import annotations
-
 import importlib
 from typing import TYPE_CHECKING, Any
 
@@ -27,7 +25,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.pipeline.stream import arriving_files as arriving_files
     from pubsub_cluster.pipeline.stream import arriving_messages as arriving_messages
     from pubsub_cluster.pipeline.stream import match_stream as match_stream
-    from pubsub_cluster.pipeline.streaming.metrics import stream_metrics as stream_metrics
+    from pubsub_cluster.pipeline.streaming.query import stream_metrics as stream_metrics
 
 _MODULE_OF = {
     "RuleFiles": "rules",
@@ -41,7 +39,7 @@ _MODULE_OF = {
     "match_events": "batch",
     "match_files": "batch",
     "match_stream": "stream",
-    "stream_metrics": "streaming.metrics",
+    "stream_metrics": "streaming.query",
 }
 # Without this, `import *` would also bind the subpackages, and one of them is called `spark`.
 __all__ = list(_MODULE_OF)

@@ -6,8 +6,6 @@ is a match unless ``reject`` is set: then it holds a JSON description of events 
 matched, or of an invalid rule. `pipeline.results` separates the two.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
@@ -32,9 +30,7 @@ from pubsub_cluster.pipeline.planning import Job, plan_job
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
 from pubsub_cluster.pipeline.timing import At, Timing
 from pubsub_cluster.readers.options import ReadOptions
-from pubsub_cluster.storage.layout_folder import (
-    LayoutGeneration,
-)
+from pubsub_cluster.storage.layout_folder import LayoutGeneration
 
 log = logging.getLogger("pubsub_cluster.pipeline")
 
@@ -132,9 +128,8 @@ def match(
     sent = {one: f"_{at}" for at, one in enumerate(names) if timing.settings or not is_column(one)}
     job = plan_job(generation, lambda rules: frame_input(events, timing.needs(rules, None, (), sent), json))
     found = timing.run(job, shape, partial(match_rows, events, json), **options)
-    path, kind = (
-        ((), found.schema) if timing.settings else ((FOUND,), cast(StructType, found.schema[FOUND].dataType))
-    )
+    path = () if timing.settings else (FOUND,)
+    kind = found.schema if timing.settings else cast(StructType, found.schema[FOUND].dataType)
     added = {RULE_ID if one == "id" else one: one for one in kind.names if one not in sent.values()}
     details = [column_named(*path, own).alias(name) for name, own in added.items()]
     if names == every and every and not sent and added.keys().isdisjoint(map(str.lower, names)):
@@ -225,11 +220,8 @@ def _read_options(given: dict[str, Any]) -> tuple[Timing, Shape, dict[str, Any]]
     shape = Shape(
         given["ids"] is not False, given["owners"], given["metadata"], given.get("per_event", False)
     )
-    return (
-        timing,
-        shape,
-        {name: given[name] for name in ("envelope", "room_bytes", "strict", "skip_invalid_rules")},
-    )
+    options = {name: given[name] for name in ("envelope", "room_bytes", "strict", "skip_invalid_rules")}
+    return timing, shape, options
 
 
 def _open_rules(

@@ -3,8 +3,6 @@
 Only the DataFrame's schema is read, so it may be empty or a stream. Each problem becomes a row of the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pyspark.sql import DataFrame, SparkSession
@@ -12,7 +10,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.subscription import ExpressionReader
-from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD
+from pubsub_cluster.pipeline.building.fragments import BARE_WORD
 from pubsub_cluster.pipeline.layers import Layers, layers_of
 from pubsub_cluster.pipeline.matching.columns import columns_of
 from pubsub_cluster.pipeline.matching.feeds import session_types

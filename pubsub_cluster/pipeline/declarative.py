@@ -3,10 +3,8 @@
 The workers get the types with the rows, and bind the rules to them, which the driver otherwise does.
 """
 
-from __future__ import annotations
-
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -22,13 +20,11 @@ from pyspark.sql.pandas.types import from_arrow_type
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.frames import LINE
 from pubsub_cluster.pipeline.io.positions import column_named
-from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.layers import layers_of
 from pubsub_cluster.pipeline.matching.column import FOUND, RULE_ID, matches_by_row, with_matches
 from pubsub_cluster.pipeline.matching.column_types import ColumnTypes, TableColumn
-from pubsub_cluster.pipeline.matching.columns import columns_in
+from pubsub_cluster.pipeline.matching.columns import ColumnPacking, columns_in, read_packed
 from pubsub_cluster.pipeline.matching.documents import read_documents
-from pubsub_cluster.pipeline.matching.events import ID, Events, kept_in, table_events
 from pubsub_cluster.pipeline.matching.reporting import Reporter
 from pubsub_cluster.pipeline.matching.result_rows import ResultRows
 from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
@@ -101,12 +97,6 @@ def match_declaratively(
     return found.select(*every, *named, *added)
 
 
-def _read_columns(names: list[str], batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
-    for batch in batches:
-        for events in table_events({name: batch[name] for name in names}, batch[ID], None, None, rejects):
-            yield events._replace(kept=kept_in(batch))
-
-
 def _with_collations(column: TableColumn, by_field: Mapping[str, str]) -> TableColumn:
     types = (
         (name, one._replace(collation=by_field.get(name.rpartition(".")[2], "")))
@@ -162,7 +152,11 @@ class _Task:
             optional={} if self.is_json else needs.optional(columns),
             needs_ids=False,
         )
-        reader = read_documents if self.is_json else partial(_read_columns, read)
+        reader = (
+            read_documents
+            if self.is_json
+            else partial(read_packed, ColumnPacking({}, {one: one for one in read}))
+        )
         return partial(matches_by_row, reader, selection, options, reports=False)
 
     def _received(self) -> LayoutGeneration:

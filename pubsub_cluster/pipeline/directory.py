@@ -3,8 +3,6 @@
 The columns are stored in the part, so they reach the executors with it. Parts of 0.3.0 and earlier lack them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import zlib
 from array import array

@@ -5,8 +5,6 @@ is a tombstone there. A layer therefore never has to change, so a replay finds t
 attempt, and some layers can be merged while others are added.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ plan, so that each micro-batch can use the current rules. Spark Connect sends th
 it must be picklable.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -33,24 +31,18 @@ from pubsub_cluster.pipeline.matching.result_rows import (
 )
 from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
 from pubsub_cluster.pipeline.planning import Job, plan_job
-from pubsub_cluster.pipeline.rules.following import (
-    FollowedSource,
-    Follower,
-)
+from pubsub_cluster.pipeline.rules.following import FollowedSource, Follower
 from pubsub_cluster.pipeline.rules.problems import (
     invalid_rules_error,
     left_out_note,
+    newly_invalid,
     reject_rows,
 )
-from pubsub_cluster.pipeline.rules.reported import newly_invalid
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, remove
 from pubsub_cluster.pipeline.streaming import scale_out
-from pubsub_cluster.pipeline.streaming.files import (
-    WatchedFolder,
-)
-from pubsub_cluster.pipeline.streaming.forwarding import Forwarder
+from pubsub_cluster.pipeline.streaming.files import WatchedFolder
 from pubsub_cluster.pipeline.streaming.kept_columns import with_fixed_types
 from pubsub_cluster.pipeline.streaming.order import Order
 from pubsub_cluster.pipeline.streaming.ownership import query_id
@@ -62,6 +54,7 @@ from pubsub_cluster.pipeline.streaming.records import (
     summed,
     write_batch,
 )
+from pubsub_cluster.pipeline.streaming.scale_out import Forwarder
 from pubsub_cluster.pipeline.streaming.sinks import Sink
 from pubsub_cluster.protocol.envelopes import check_envelope
 from pubsub_cluster.readers.options import ReadOptions
@@ -242,12 +235,9 @@ class BatchMatcher:
         # Under Connect, the first micro-batch is the first to see the rules.
         if invalid and self.refuses_invalid_rules(is_new=record.batch_id == 0 and is_connect(spark)):
             raise _InvalidRules(invalid)
-        if self.files is not None and options.get(
-            "forwards_all"
-        ):  # Spark would divide a large file among tasks
-            events = events._replace(
-                feeds=[one._replace(frame=one.frame.coalesce(1)) for one in events.feeds]
-            )
+        if self.files is not None and options.get("forwards_all"):  # Spark would divide a large file
+            feeds = [one._replace(frame=one.frame.coalesce(1)) for one in events.feeds]
+            events = events._replace(feeds=feeds)
         options |= {"room_bytes": self.room_bytes, "strict": self.strict, "envelope": self.envelope}
         notes = events.warnings + [left_out_note(invalid)] * bool(invalid)
         self._log_changes(notes, record.batch_id)

@@ -3,8 +3,6 @@
 Results carry no marker: they are recognised by their structure, including what an interrupted job leaves.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 UNCOMMITTED = r"(_temporary|__magic[^/]*)"

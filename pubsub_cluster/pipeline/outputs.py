@@ -1,7 +1,10 @@
-"""The check before every write: an output must not overlap an input, and replaces only an earlier result.
+"""The checks before every write: an output must not overlap an input, and replaces only an earlier result.
 
 Commands check their arguments before Spark starts. The functions that write check again, with the input files
 that were actually found. Local paths are compared by inode, URIs by their text.
+
+The executors must also see the output. Otherwise each writes to its own disk, and Spark commits a table
+without rows and reports success.
 """
 
 from __future__ import annotations
@@ -10,14 +13,17 @@ import fnmatch
 import os
 import posixpath
 import re
+import uuid
 from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 from weakref import WeakKeyDictionary
 
-from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.pipeline.io.paths import local_path
+from pubsub_cluster.base.errors import CallerError, StoreError
+from pubsub_cluster.pipeline.io.paths import escape_glob, local_path
 from pubsub_cluster.pipeline.output_kinds import (
     COMPANIONS,
     REJECT_COLUMNS,
@@ -25,15 +31,21 @@ from pubsub_cluster.pipeline.output_kinds import (
     UNCOMMITTED,
     OutputKind,
 )
+from pubsub_cluster.pipeline.spark.features import is_connect, is_local
 from pubsub_cluster.pipeline.storage.files import Location, locate, locate_table, names_in
-from pubsub_cluster.pipeline.storage.remote import ConnectPath, escape_glob
+from pubsub_cluster.pipeline.storage.remote import ConnectPath
 
 if TYPE_CHECKING:
+    import pyarrow as pa
     from pyspark.sql import DataFrame, SparkSession
 
 Place = str | Path
 _SIGNATURE_BYTES = 1 << 16
 _declared_inputs: WeakKeyDictionary[DataFrame, list[Place]] = WeakKeyDictionary()
+SHARE_REMEDY = "Mount the folder at this path on every host, or give the output as a URI."
+PROBE_TASKS_MAX = 64
+CONNECT_PROBE_TASKS = 4
+"""Spark Connect does not say how many cores there are."""
 
 
 def with_inputs(frame: DataFrame, inputs: Iterable[Place]) -> DataFrame:
@@ -55,18 +67,8 @@ def check_output(
 ) -> None:
     """Refuse an output folder if writing to it could destroy anything but an earlier result.
 
-    Parameters
-    ----------
-    output : path or URI
-    kind : OutputKind
-    inputs : iterable of path, URI or None
-        Everything that the job reads. None stands for an option that was not given.
-    spark : SparkSession, optional
-        Needed to look into an output that is not local.
-
-    Raises
-    ------
-    CallerError
+    `inputs` has all that the job reads; None stands for an option that was not given. Only with `spark` does
+    it look into an output that is not local. Raises `CallerError`.
     """
     sources = [place for place in inputs if place is not None]
     _check_apart(output, sources)
@@ -211,3 +213,41 @@ def _not_a_result(path: str | Location) -> CallerError:
         seen=str(path),
         remedy="Nothing was written. Give a new or empty folder, or move away what is there.",
     )
+
+
+def check_shared(output: str | Path, spark: SparkSession) -> None:
+    """Raise `StoreError` if executors do not see the folder that this process sees at `output`.
+
+    Runs no job for a local master or a URI. Spark chooses where the tasks run, so one host among many may
+    escape the check.
+    """
+    if is_local(spark) or not isinstance(folder := locate_table(output, spark), Path):
+        return
+    task_count = CONNECT_PROBE_TASKS if is_connect(spark) else spark.sparkContext.defaultParallelism
+    task_count = min(task_count, PROBE_TASKS_MAX)
+    existing = next(path for path in (folder, *folder.parents) if path.is_dir())
+    # If this process is killed, the next job takes a folder of this name for part of an earlier result.
+    marker = existing / f".spark-staging-{uuid.uuid4()}"
+    with ExitStack() as cleanup:
+        try:
+            marker.mkdir()
+        except OSError as error:
+            raise StoreError(
+                "the output folder cannot be written",
+                seen=f"{existing}: {error.strerror}",
+                remedy="Nothing was written. Give a folder that this user may write to, or a URI.",
+            ) from None
+        cleanup.callback(marker.rmdir)
+        tasks = spark.range(0, task_count, 1, task_count)
+        blind = tasks.mapInArrow(partial(_blind_tasks, str(marker)), tasks.schema).collect()
+    if blind:
+        raise StoreError(
+            "an executor cannot see the output folder",
+            seen=str(folder),
+            remedy=f"Nothing was written. {SHARE_REMEDY}",
+        )
+
+
+def _blind_tasks(marker: str, numbers: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    """Yield the task's number if its host does not have the marker."""
+    return (batch for batch in numbers if not os.path.isdir(marker))

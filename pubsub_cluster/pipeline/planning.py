@@ -6,8 +6,6 @@ become rejects in the result, unless the caller asked for a warning or an error,
 for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
@@ -36,12 +34,7 @@ class Job(NamedTuple):
     invalid: list[InvalidRule]
 
     def run(
-        self,
-        match: Callable[..., DataFrame],
-        shape: Shape,
-        *,
-        skip_invalid_rules: bool,
-        **options: Any,
+        self, match: Callable[..., DataFrame], shape: Shape, *, skip_invalid_rules: bool, **options: Any
     ) -> DataFrame:
         """Call `match_input` or the like. Add a reject for each invalid rule, or raise if it has no place."""
         frame, invalid = self.events.feeds[0].frame, self.invalid

@@ -5,8 +5,6 @@ otherwise match the events twice. A result that replaces an earlier result is st
 leaves the earlier result as it was.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -21,13 +19,12 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.errors import CallerError, StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.paths import absolute, escape_glob
 from pubsub_cluster.pipeline.io.positions import column_named
-from pubsub_cluster.pipeline.outputs import check_output, inputs_of
+from pubsub_cluster.pipeline.outputs import SHARE_REMEDY, check_output, check_shared, inputs_of
 from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, move, names_in, remove
-from pubsub_cluster.pipeline.storage.remote import ConnectPath, escape_glob
-from pubsub_cluster.pipeline.storage.sharing import SHARE_REMEDY, check_shared
+from pubsub_cluster.pipeline.storage.remote import ConnectPath
 
 REJECTS_REPORTED_MAX = 1_000
 SUCCESS_FILE_OPTION = "mapreduce.fileoutputcommitter.marksuccessfuljobs"

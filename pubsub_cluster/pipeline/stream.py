@@ -7,8 +7,6 @@ of a replayed micro-batch only once, but other outputs may get them twice (`pipe
 A table has the columns of `match_events` plus ``batch_id`` and ``outcome`` (``match`` or ``reject``).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime
@@ -16,7 +14,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import pyarrow as pa
 from pyspark.errors import StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
@@ -28,15 +25,14 @@ from pubsub_cluster.pipeline.batch import id_column
 from pubsub_cluster.pipeline.io.dates import with_dates
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS
 from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.keyed.clock import StreamClock
-from pubsub_cluster.pipeline.keyed.job import KeyedAlerts
-from pubsub_cluster.pipeline.keyed.settings import keyed_settings
+from pubsub_cluster.pipeline.keyed.job import KeyedAlerts, StreamClock
+from pubsub_cluster.pipeline.keyed.settings import SETTING_NAMES, keyed_settings
 from pubsub_cluster.pipeline.layers import UNUSED_CLEAR_WHEN
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import frame_input, session_types
-from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
+from pubsub_cluster.pipeline.matching.kept import Keep, check_keep_all, kept_names
 from pubsub_cluster.pipeline.micro_batch import BatchMatcher
-from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
+from pubsub_cluster.pipeline.outputs import check_outside, check_shared, inputs_of, with_inputs
 from pubsub_cluster.pipeline.planning import plan_job
 from pubsub_cluster.pipeline.rules import RuleSource, check_rule_columns
 from pubsub_cluster.pipeline.rules.following import follow, rule_paths
@@ -44,23 +40,18 @@ from pubsub_cluster.pipeline.rules.problems import invalid_rules_error
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import is_connect, require_connector
 from pubsub_cluster.pipeline.storage.files import locate_table, syncer
-from pubsub_cluster.pipeline.storage.sharing import check_shared
-from pubsub_cluster.pipeline.streaming.changed_columns import warn_of_changed_columns
-from pubsub_cluster.pipeline.streaming.closing import ClosingQuery
-from pubsub_cluster.pipeline.streaming.files import (
-    FILE_NAMES,
-    JSON_COLUMN,
-    UNKNOWN_FOLDER,
-    WatchedFolder,
-    sampled_input,
-)
+from pubsub_cluster.pipeline.streaming.files import FILE_NAMES, JSON_COLUMN, WatchedFolder, sampled_input
 from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arriving_messages
 from pubsub_cluster.pipeline.streaming.kafka import is_kafka
-from pubsub_cluster.pipeline.streaming.metrics import stream_metrics
 from pubsub_cluster.pipeline.streaming.order import Order, order_of
 from pubsub_cluster.pipeline.streaming.ownership import query_id
+from pubsub_cluster.pipeline.streaming.query import ClosingQuery, stream_metrics
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
-from pubsub_cluster.pipeline.streaming.restored import warn_of_later_output, warn_of_missing_state
+from pubsub_cluster.pipeline.streaming.resuming import (
+    warn_of_changed_columns,
+    warn_of_later_output,
+    warn_of_missing_state,
+)
 from pubsub_cluster.pipeline.streaming.sinks import Output, open_sink
 from pubsub_cluster.pipeline.streaming.torn_logs import remove_torn_files
 from pubsub_cluster.pipeline.timing import read_at
@@ -85,7 +76,7 @@ def match_stream(
     once: bool = False,
     output_format: str = "parquet",
     kafka_options: Mapping[str, str] | None = None,
-    files: WatchedFolder | pa.Schema | None = None,
+    files: WatchedFolder | None = None,
     event_id: str | None = ID_COLUMN,
     json: str | None = None,
     envelope: str | None = None,
@@ -143,7 +134,7 @@ def match_stream(
     kafka_options : mapping of str to str, optional
         For a Kafka output: the connector's options that start with ``kafka.``.
     files : object, optional
-        From `arriving_files`: the rows of `events` name files. An Arrow schema stands for Parquet files.
+        From `arriving_files`: the rows of `events` name files.
     event_id : str or None
         As for `match_events`.
     json : str, optional
@@ -201,6 +192,7 @@ def match_stream(
     StoreError, ClusterError
         The rules cannot be read, or the executors do not see the output.
     """
+    alerts = {name: value for name, value in locals().items() if name in SETTING_NAMES}
     if not events.isStreaming:
         raise CallerError(
             "`events` is not a streaming DataFrame",
@@ -214,31 +206,15 @@ def match_stream(
             remedy="Give a fixed time, or use `match` for past events.",
         )
     cluster = output if isinstance(output, RunningCluster) else None
-    if "*" in keep and isinstance(files, WatchedFolder) and files.format == "ndjson":
-        raise CallerError(
-            "JSON events have no fixed columns for `keep` to take", seen="*", remedy="Name the members."
-        )
+    if files is not None:
+        check_keep_all(keep, files.format)
     spark, inputs = events.sparkSession, [*inputs_of(events), *rule_paths(rules)]
     if not query_id(locate_table(checkpoint, spark)):  # a checkpoint continues with the columns that it has
         check_rule_columns(rules, spark, ids, owners)
     ids = ids is None or ids
     order, keyed = order_of(events) if files is None else Order.NONE, None
     clock = StreamClock.of(locate_table(checkpoint, spark), session_types([], spark).zone)
-    if settings := keyed_settings(
-        default=clock.event_time,
-        key=key,
-        order_by=order_by,
-        cooldown_s=cooldown_s,
-        repeat=repeat,
-        notify_cleared=notify_cleared,
-        key_ttl_s=key_ttl_s,
-        notify_once=notify_once,
-        order_ttl_s=order_ttl_s,
-        event_time=event_time,
-        hold_s=hold_s,
-        notify_new=notify_new,
-        watch=watch,
-    ):
+    if settings := keyed_settings(event_time, clock.event_time, **alerts):
         _check_keyed(events, output, order, order_by)
         clock = clock._replace(event_time=settings.event_time) if order_by else clock
         keyed = KeyedAlerts(settings, order, room_bytes, clock, has_fixed_time=at is not None)
@@ -249,7 +225,6 @@ def match_stream(
     if files is None:
         [named], _ = with_dates([events], csv or ReadOptions())
         event_id = id_column(named, event_id)
-    watched = UNKNOWN_FOLDER if isinstance(files, pa.Schema) else files
     remove_torn_files(folder := locate_table(checkpoint, spark))
     syncer(folder)()  # it may be a fresh copy, or the last run may have been killed
     follower = follow(
@@ -259,10 +234,10 @@ def match_stream(
         to_cluster=cluster is not None,
         waits_for_merges=once,
         numbers_by_id=not (ids or cluster),
-        has_columns=json is None if watched is None else watched.format != "ndjson",
+        has_columns=json is None if files is None else files.format != "ndjson",
     )
     matcher = BatchMatcher(
-        follower, absolute(checkpoint), sink, watched, order, keyed, syncer(folder, left_out=[RECORDS_DIR]),
+        follower, absolute(checkpoint), sink, files, order, keyed, syncer(folder, left_out=[RECORDS_DIR]),
         event_id=event_id, json=json, at_us=at, ids=ids and cluster is None, owners=owners,
         room_bytes=room_bytes, tasks=tasks, drop=drop, csv=csv, strict=strict, keep=keep, metadata=metadata,
         per_event=per_event, envelope=envelope, forward_to=cluster, skip_invalid_rules=skip_invalid_rules,
@@ -332,12 +307,7 @@ def _check_start(matcher: BatchMatcher, events: DataFrame) -> None:
         job = plan_job(
             first, lambda rules: frame_input(events, matcher.needs(rules), matcher.json, matcher.csv)
         )
-    elif (
-        is_new
-        and files != UNKNOWN_FOLDER
-        and FILE_NAMES[files.format] != "*"
-        and (existing := files.existing(spark)).files
-    ):
+    elif is_new and FILE_NAMES[files.format] != "*" and (existing := files.existing(spark)).files:
         job = plan_job(first, lambda rules: sampled_input(spark, existing, matcher.needs(rules)))
     # A restart may begin with the rules of a replay, which the source no longer has.
     if is_new and matcher.refuses_invalid_rules(is_new):

@@ -3,8 +3,6 @@
 A command checks them before it looks for Spark, so this module imports pyspark only to run a job.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection
 from datetime import datetime
@@ -62,7 +60,7 @@ class Timing(NamedTuple):
         self, rules: RuleSource, spark: SparkSession, ids: bool | None, owners: bool, is_table: bool
     ) -> LayoutGeneration:
         """Do `open_rules`. That a rule has expired by now is news only to a job for the present."""
-        from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD
+        from pubsub_cluster.pipeline.building.fragments import BARE_WORD
         from pubsub_cluster.pipeline.rules import check_rule_columns, open_rules
 
         check_rule_columns(rules, spark, ids, owners)

@@ -105,19 +105,19 @@ def test_tasks_that_die_or_meet_io_errors_are_retried(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from pubsub_cluster.pipeline.building import job as module
-    from pubsub_cluster.pipeline.building import tasks
+    from pubsub_cluster.pipeline.building import parts
 
     def failing_once(stage: str, *args: Any, **options: Any) -> Iterator[dict[str, Any]]:
-        for report in getattr(tasks, stage)(*args, **options):  # in a worker, so not patched
+        for report in getattr(parts, stage)(*args, **options):  # in a worker, so not patched
             if not (tmp_path / f"killed-{stage}").exists():
                 (tmp_path / f"killed-{stage}").touch()
-                if stage == "write_part":
+                if stage == "part_task":
                     os.kill(os.getpid(), signal.SIGKILL)
                 raise TimeoutError
             yield report
 
-    for stage in ("write_fragments", "write_part"):
-        monkeypatch.setattr(tasks, stage, partial(failing_once, stage))
+    for stage in ("write_fragments", "part_task"):
+        monkeypatch.setattr(module, stage, partial(failing_once, stage))
     made = module.build(subscriptions(spark, list(range(9)), bad=2), tmp_path / "layout")
     assert len(list(tmp_path.glob("killed-*"))) == 2
     assert found_in(made) == [

@@ -18,7 +18,7 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 from pubsub_cluster import Attribute, Engine, Schema
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.pipeline.matching.dropped import without_members
+from pubsub_cluster.pipeline.matching.documents import without_members
 from pubsub_cluster.pipeline.matching.events import documents_of, json_payload, table_events
 from pubsub_cluster.pipeline.matching.footers import _described
 from pubsub_cluster.pipeline.matching.job import needs_of

@@ -18,7 +18,7 @@ from pubsub_cluster.pipeline.directory import map_directory
 from pubsub_cluster.pipeline.matching.engine import engine_of
 from pubsub_cluster.pipeline.matching.result_rows import ResultRows
 from pubsub_cluster.pipeline.matching.rule_metadata import read_metadata
-from pubsub_cluster.pipeline.rules import compiled, copying, layer_store
+from pubsub_cluster.pipeline.rules import compiled, layer_store
 from pubsub_cluster.pipeline.rules import following as followers
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
@@ -118,8 +118,8 @@ def matches(spark, rules, events, at_us):
 @pytest.mark.parametrize(("tenant", "part_count"), [("default", 1), ("shop", 2)])
 def test_both_ways_give_the_same_rules_and_matches(spark, cluster, tmp_path, monkeypatch, tenant, part_count):
     monkeypatch.setattr(following, "LISTED_MAX", 30)
-    monkeypatch.setattr(copying, "FRAGMENT_ROWS", 50)
-    monkeypatch.setattr(copying, "part_count_for", lambda *_: part_count)
+    monkeypatch.setattr(compiled, "FRAGMENT_ROWS", 50)
+    monkeypatch.setattr(compiled, "part_count_for", lambda *_: part_count)
     draw, address = random.Random(tenant), RunningCluster(cluster.data_dir, tenant=tenant)
     events = mixed_events(draw, 20)
     for make in (

@@ -10,19 +10,18 @@ import pytest
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.pipeline import RuleFiles, RunningCluster
-from pubsub_cluster.pipeline.rules import changes, layer_store, merging
+from pubsub_cluster.pipeline import RuleFiles, RunningCluster, outputs
+from pubsub_cluster.pipeline.rules import changes, layer_store
 from pubsub_cluster.pipeline.rules.following import FollowedSource
 from pubsub_cluster.pipeline.rules.generations import Generations
-from pubsub_cluster.pipeline.storage import sharing
 from tests.support.followed_stream import VALUES, Stream, rule
 
 
 def test_layers_follow_a_cluster_through_merges_and_restarts(spark, tmp_path, monkeypatch):
-    may_merge, run = threading.Event(), merging._Merge.run
-    monkeypatch.setattr(merging._Merge, "run", lambda self: may_merge.wait(60) and run(self))
+    may_merge, run = threading.Event(), layer_store._Merge.run
+    monkeypatch.setattr(layer_store._Merge, "run", lambda self: may_merge.wait(60) and run(self))
     monkeypatch.setattr(layer_store, "OPEN_ROWS_MAX", 4)
-    monkeypatch.setattr(merging, "SIZE_RATIO", 3)
+    monkeypatch.setattr(layer_store, "SIZE_RATIO", 3)
     rng, values = random.Random(1), {f"r{n}": n % 10 for n in range(30)}
     with Cluster(tmp_path / "data", shards=1, replicas=1, pin=False) as cluster, cluster.client() as client:
         client.subscribe_many(rule(*one) for one in values.items())
@@ -98,7 +97,7 @@ def test_pruning_layers_does_not_disturb_a_merge_that_probes_the_executors(spark
         stored.prune(busy={"being merged"})
         return spark_range(*arguments)
 
-    monkeypatch.setattr(sharing, "is_local", lambda _: False)
+    monkeypatch.setattr(outputs, "is_local", lambda _: False)
     monkeypatch.setattr(spark, "range", prune_meanwhile)
-    sharing.check_shared(stored.folder, spark)
+    outputs.check_shared(stored.folder, spark)
     assert not list(stored.folder.iterdir())

@@ -18,9 +18,9 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pyspark.sql import DataFrame, DataFrameWriter, SparkSession
 
+from pubsub_cluster.pipeline import outputs
 from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 from pubsub_cluster.pipeline.results import write_result
-from pubsub_cluster.pipeline.storage import sharing
 from pubsub_cluster.pipeline.stream import QueryFailed, arriving_files, match_stream
 
 WAIT_S = 120
@@ -46,8 +46,8 @@ def lose_a_file(patch: pytest.MonkeyPatch, root: Path) -> None:
 def test_a_folder_that_executors_do_not_see_is_refused(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sharing, "is_local", lambda _: False)
-    sharing.check_shared(tmp_path / "new" / "out", spark)
+    monkeypatch.setattr(outputs, "is_local", lambda _: False)
+    outputs.check_shared(tmp_path / "new" / "out", spark)
     assert not list(tmp_path.iterdir())
 
     write_folder(tmp_path / "layout", [{"id": "all", "expr": "value >= 0"}])

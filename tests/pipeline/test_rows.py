@@ -20,9 +20,9 @@ from pubsub_cluster.pipeline.matching.documents import with_members
 from pubsub_cluster.pipeline.matching.engine import PartsEngine
 from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
 from pubsub_cluster.pipeline.matching.job import needs_of
-from pubsub_cluster.pipeline.matching.line_slices import read_lines
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import FileSlice, assign_files
+from pubsub_cluster.pipeline.matching.slices import read_lines
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_columns
 from pubsub_cluster.protocol.batch.arrow_msgpack import encoded_values
 from pubsub_cluster.protocol.batch.arrow_values import json_values

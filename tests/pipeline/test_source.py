@@ -29,8 +29,8 @@ from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.pipeline.matching.events import Events, json_payload
 from pubsub_cluster.pipeline.source import FORMAT, ClusterSource, register
 from pubsub_cluster.pipeline.streaming import source_reader
-from pubsub_cluster.pipeline.streaming.forwarding import Forwarder
 from pubsub_cluster.pipeline.streaming.publishing import WriteOptions, publish_rows
+from pubsub_cluster.pipeline.streaming.scale_out import Forwarder
 from pubsub_cluster.pipeline.streaming.source_reader import NotificationReader
 from pubsub_cluster.pipeline.streaming.source_writer import ClusterWriter
 from tests.external.servers import free_ports

@@ -150,7 +150,7 @@ def numbers(task: int) -> pa.RecordBatch:
 
 def test_batches_of_any_size_are_counted_alike() -> None:
     """As they come from a DataFrame: attributes of one type in one array."""
-    where = ColumnPacking({"long": ("a", "b")}, ("c",))
+    where = ColumnPacking({"long": ("a", "b")}, {"c": "_own0"})
     pairs = pa.array([[n % 3, None if n % 2 else n % 5] for n in range(100)], pa.list_(pa.int64()))
     columns = {
         ID: pa.array([0] * 100),

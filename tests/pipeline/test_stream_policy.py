@@ -40,8 +40,7 @@ from pubsub_cluster.pipeline import (
 )
 from pubsub_cluster.pipeline.reading.sources import read_rules
 from pubsub_cluster.pipeline.rules import changes, following
-from pubsub_cluster.pipeline.rules.problems import InvalidRule
-from pubsub_cluster.pipeline.rules.reported import newly_invalid
+from pubsub_cluster.pipeline.rules.problems import InvalidRule, newly_invalid
 from pubsub_cluster.pipeline.streaming.kept_columns import with_fixed_types
 from pubsub_cluster.pipeline.streaming.publishing import WriteOptions, publish_rows
 from pubsub_cluster.pipeline.streaming.records import BatchRecord, read_batch, write_batch

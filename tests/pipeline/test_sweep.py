@@ -10,8 +10,8 @@ import pytest
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster.pipeline.keyed import endings
+from pubsub_cluster.pipeline.keyed.backtest import Sweep
 from pubsub_cluster.pipeline.keyed.settings import backtest_settings
-from pubsub_cluster.pipeline.keyed.sweep import Sweep
 from pubsub_cluster.pipeline.layers import layers_of
 from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.reporting import Reporter

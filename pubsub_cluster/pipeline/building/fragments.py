@@ -5,11 +5,9 @@ whose handles are row positions, the original expressions and the metadata. Inva
 with their error. This module does not depend on Spark.
 """
 
-from __future__ import annotations
-
 import itertools
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,12 +21,17 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_expression_
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.record import SubscriptionRecord, record_of, standard_item
-from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form
-from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD, column_linter
 from pubsub_cluster.pipeline.directory import TOMBSTONE, name_of
-from pubsub_cluster.pipeline.reading.cells import expression_bytes, item_of_cells, with_search_read
-from pubsub_cluster.pipeline.reading.rows import COLUMNS, REMOVED_CODE, ROW_SCHEMA
+from pubsub_cluster.pipeline.reading.rows import (
+    COLUMNS,
+    REMOVED_CODE,
+    ROW_SCHEMA,
+    expression_bytes,
+    item_of_cells,
+    with_search_read,
+)
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
@@ -46,21 +49,15 @@ CAPACITY_ROWS = 1 << 22
 """Generous because rows may have many literals and untouched pages cost no memory."""
 REJECTS_PER_FLUSH = 10_000
 _TOMBSTONE_HANDLE_MIN = 1 << 62
+BARE_WORD = "bare_word"
+"""The warning that a name may be a string without quotes. A job on a table reports unknown names."""
 
 
 class Fragment(NamedTuple):
     """A memory-mapped fragment file.
 
-    Attributes
-    ----------
-    catalogue : PackedCatalogue
-        Its handles are positions, from 0.
-    handle : uint64[rows]
-        Handles from the input; empty if it had none.
-    expression_start : int64[rows + 1]
-    expression : uint8[]
-        Concatenated JSON.
-    details : Details
+    The handles in `catalogue` are positions, from 0. `handle` has those of the input, if it had any.
+    `expression` has the JSON of all rows, each from its `expression_start`.
     """
 
     catalogue: PackedCatalogue
@@ -73,21 +70,9 @@ class Fragment(NamedTuple):
 class WrittenFile(NamedTuple):
     """A task's report of one file it wrote.
 
-    Attributes
-    ----------
-    file : str
-        Name within the work folder.
-    kind : str
-        ``fragment`` or ``refused``.
-    rows : int
-    codes : dict of str to int
-        Rejected rows by error code.
-    size_bytes : int
-        Size of the fragment's catalogue; 0 for a rejects file.
-    next_handle : int
-        Greater than every handle in the input.
-    findings : dict
-        The linter's, by code: the first id, its message, and the count.
+    `file` is a name in the work folder, and `kind` is ``fragment`` or ``refused``. `codes` counts the refused
+    rows by error code. `size_bytes` is that of a fragment's catalogue, and `next_handle` is above all in the
+    input. `findings` has the linter's by code: the first id, its message, and the count.
     """
 
     file: str
@@ -102,19 +87,8 @@ class WrittenFile(NamedTuple):
 class FragmentWriter:
     """Writes the fragments of one task.
 
-    Parameters
-    ----------
-    folder : Path
-        Output folder. File names are unique to this writer.
-    schema : Schema
-    limits : Limits
-    has_handles : bool
-        Whether the input supplies handles.
-    fragment_rows : int
-    is_delta : bool
-        Write a tombstone for each removed or refused id, so that no older layer's rule stays in use.
-    columns : sequence of str
-        Those of the events, which count as declared.
+    File names in `folder` are unique to this writer. With `is_delta`, it writes a tombstone for each removed
+    or refused id, so that no older layer's rule stays in use. The events' `columns` count as declared.
     """
 
     def __init__(
@@ -380,12 +354,7 @@ def handles_of(fragment: Fragment, first_handle: int) -> U8:
 def changes_of(fragment: Fragment, handles: U8, first_version: int) -> Iterator[list[Change]]:
     """Yield the subscribe changes of a fragment in commit groups.
 
-    Parameters
-    ----------
-    fragment : Fragment
-    handles : uint64[rows]
-    first_version : int
-        Version of the first change; the rest are consecutive.
+    Their versions are consecutive, from `first_version`.
     """
     packed, reader = fragment.catalogue, CatalogueReader.over(fragment.catalogue)
     columns, rows = reader.columns, packed.counts.rows
@@ -442,3 +411,14 @@ def _cut(text: U1, start: Any) -> list[bytes]:
     whole = text[bounds[0] : bounds[-1]].tobytes()
     ends = [end - bounds[0] for end in bounds]
     return [whole[begin:end] for begin, end in itertools.pairwise(ends)]
+
+
+def column_linter(schema: Schema, columns: Iterable[str]) -> Linter:
+    """Return a linter for which the events' columns are declared, so `shipped = placed` needs no backquotes.
+
+    It has the last word on a refused rule, but its warnings do not apply. `pipeline.typed` checks the types.
+    """
+    names = {each for name in columns if name for each in (name, name.lower(), name.upper())} - {
+        *schema.names
+    }
+    return Linter(Schema((*schema.attributes, *[Attribute(name, DomainKind.STRING) for name in names])))

@@ -4,8 +4,6 @@ Nothing is renamed on a remote file system. The files are uploaded under their f
 and last ``current.json``; until then readers do not know of them.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import uuid
 from pathlib import Path

@@ -4,14 +4,12 @@ The stages are::
 
     subscriptions -> sorted by id range -> fragments -> parts with layouts, changes -> manifest
 
-Executors do the work of each stage (`pipeline.building.tasks`) and pass files on through a workspace
+Executors do the work of each stage (`pipeline.building.parts`) and pass files on through a workspace
 (`pipeline.building.workspace`). The driver activates the result (`pipeline.building.generations`).
 
 Valid subscriptions get handles 1, 2, 3, ... in byte order of their ids, unless a `handle` column supplies
 them. Handles therefore do not depend on partitioning. Each part covers a range of ids.
 """
-
-from __future__ import annotations
 
 import math
 from collections import Counter
@@ -33,32 +31,34 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
-from pubsub_cluster.pipeline.building import generations, tasks
+from pubsub_cluster.pipeline.building import generations
 from pubsub_cluster.pipeline.building.fragments import WrittenFile
 from pubsub_cluster.pipeline.building.generations import WORK_DIR
-from pubsub_cluster.pipeline.building.parts import PlacedFragment, place
-from pubsub_cluster.pipeline.building.workspace import (
-    RemoteWorkspace,
-    Report,
-    SharedWorkspace,
-    Task,
-    Workspace,
+from pubsub_cluster.pipeline.building.parts import (
+    LayoutInputs,
+    PlacedFragment,
+    changes_task,
+    part_task,
+    place,
+    sample_events,
+    write_fragments,
 )
+from pubsub_cluster.pipeline.building.workspace import RemoteWorkspace, Report, SharedWorkspace, Task
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.layers import LAYER_FACT
 from pubsub_cluster.pipeline.matching.columns import columns_of
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
-from pubsub_cluster.pipeline.reading.columns import lookalike_notes, missing_columns, with_standard_names
 from pubsub_cluster.pipeline.reading.rows import COLUMNS, ROW_SCHEMA, Rules
-from pubsub_cluster.pipeline.reading.tables import standard_rows
+from pubsub_cluster.pipeline.reading.tables import (
+    lookalike_notes,
+    missing_columns,
+    standard_rows,
+    with_standard_names,
+)
 from pubsub_cluster.pipeline.spark.failures import root_cause
 from pubsub_cluster.pipeline.spark.memory import executor_memory_bytes
 from pubsub_cluster.pipeline.storage.files import Location, local_copy, locate, remove, writing_into
-from pubsub_cluster.storage.layout_folder import (
-    ChangesInfo,
-    LayoutGeneration,
-    PartInfo,
-)
+from pubsub_cluster.storage.layout_folder import ChangesInfo, LayoutGeneration, PartInfo
 from pubsub_cluster.storage.packed_file import put_in_place
 from pubsub_cluster.system.memory import collection_paused
 from pubsub_cluster.tuner.model.constants import CostConstants
@@ -186,15 +186,18 @@ def build_on_executors(
     )
     frequencies = None if statistics is None else _read_statistics(locate(statistics, spark))
     number, target = generations.begin(locate(root, spark))
-    with _building(spark, target) as (workspace, folder):
-        tell("sampling events")
-        sampled = (
-            [] if events is None else workspace.map_partitions(events.drop(EVENT_ID), tasks.sample_events)
+    with _building(target) as (folder, work), _task_errors():
+        workspace = (
+            SharedWorkspace(spark, work)
+            if isinstance(target, Path)
+            else RemoteWorkspace(spark, work, target / WORK_DIR)
         )
+        tell("sampling events")
+        sampled = [] if events is None else workspace.map_partitions(events.drop(EVENT_ID), sample_events)
         tell("reading subscriptions")
         is_delta, task_count_max, is_stored = layer or LayerOptions()
-        work = partial(
-            tasks.write_fragments,
+        write = partial(
+            write_fragments,
             schema=schema,
             limits=limits,
             has_handles=has_handles,
@@ -203,7 +206,7 @@ def build_on_executors(
             columns=[] if events is None else [name for one in columns_of(events) for name, _ in one.types],
         )
         with _sorted_by_id(rows, parts, part_bytes, task_count_max) as by_id:
-            written = workspace.map_partitions(by_id, work)
+            written = workspace.map_partitions(by_id, write)
         fragments, refused = _by_kind(written)
         size_bytes = sum(fragment.size_bytes for fragment in fragments)
         placed = place(fragments, parts or part_count_for(spark, size_bytes, part_bytes))
@@ -215,7 +218,7 @@ def build_on_executors(
             raise _not_activated(folder, refused_counts, version)
         tell("building layouts")
         samples = [one["file"] for one in sampled]
-        inputs = tasks.LayoutInputs(version, schema, samples, frequencies, constants, max_bytes)
+        inputs = LayoutInputs(version, schema, samples, frequencies, constants, max_bytes)
         reported = workspace.run_tasks(_tasks(placed, inputs))
         tell("publishing")
         workspace.collect(reported)
@@ -246,10 +249,8 @@ def build_on_driver(
     """Like `build`, in this process and as one part; also return the warnings. No invalid rule fails it."""
     rows = sorted(rules.rows, key=lambda row: row.get("id") or "")
     number, target = generations.begin(root)
-    with _undone_on_error(target), writing_into(target) as folder:
-        work = folder / WORK_DIR
-        work.mkdir()
-        written = tasks.write_fragments(
+    with _building(target) as (folder, work):
+        written = write_fragments(
             work,
             iter([pa.RecordBatch.from_pylist(rows, ROW_SCHEMA)]),
             schema=rules.schema,
@@ -259,15 +260,13 @@ def build_on_driver(
             is_stored=is_stored,
         )
         fragments, refused = _by_kind(list(written))
-        inputs = tasks.LayoutInputs(sum(one.rows for one in fragments), rules.schema)
+        inputs = LayoutInputs(sum(one.rows for one in fragments), rules.schema)
         reported = [report for task in _tasks(place(fragments, 1), inputs) for report in task.run(work)]
         facts = {"refused": _keep_refused(folder, refused), **(facts or {})}
         begun = LayoutGeneration(folder, number, rules.schema, (), facts)
         made = _finish_generation(
             begun, target, rules.limits, _next_handle(fragments, rules.has_handles), reported
         )
-        remove(work)
-    remove(target / WORK_DIR)
     generations.publish(root, made)
     return made, list(_warning_summaries(fragments))
 
@@ -329,24 +328,14 @@ def _warning_summaries(fragments: Sequence[WrittenFile]) -> Iterator[str]:
 
 
 @contextmanager
-def _building(spark: SparkSession, target: Location) -> Iterator[tuple[Workspace, Path]]:
-    """Yield a workspace and a local folder for the generation's files; leave nothing after a failure."""
-    with _undone_on_error(target):
-        with writing_into(target) as folder, _task_errors():
-            work = folder / WORK_DIR
-            work.mkdir()
-            if isinstance(target, Path):
-                yield SharedWorkspace(spark, work), folder
-            else:
-                yield RemoteWorkspace(spark, work, target / WORK_DIR), folder
+def _building(target: Location) -> Iterator[tuple[Path, Path]]:
+    """Yield local folders for the generation's files and for the work; leave nothing after a failure."""
+    try:
+        with writing_into(target) as folder:
+            (work := folder / WORK_DIR).mkdir()
+            yield folder, work
             remove(work)
         remove(target / WORK_DIR)
-
-
-@contextmanager
-def _undone_on_error(target: Location) -> Iterator[None]:
-    try:
-        yield
     except BaseException:
         with suppress(Exception):
             remove(target)
@@ -398,16 +387,13 @@ def part_count_for(spark: SparkSession, size_bytes: int, part_bytes: int | None 
     return max(1, -int(-needed // bound))
 
 
-def _tasks(placed: Sequence[Sequence[PlacedFragment]], inputs: tasks.LayoutInputs) -> list[Task]:
+def _tasks(placed: Sequence[Sequence[PlacedFragment]], inputs: LayoutInputs) -> list[Task]:
     """Return the second stage's tasks: parts first, then changes."""
     parts = [
-        Task(
-            partial(tasks.write_part, placed=part, inputs=inputs),
-            [*(one.file for one in part), *inputs.samples],
-        )
+        Task(partial(part_task, placed=part, inputs=inputs), [*(one.file for one in part), *inputs.samples])
         for part in placed
     ]
-    changes = [Task(partial(tasks.write_changes, placed=one), [one.file]) for part in placed for one in part]
+    changes = [Task(partial(changes_task, placed=one), [one.file]) for part in placed for one in part]
     return parts + changes
 
 

@@ -1,13 +1,12 @@
-"""Turns fragments into the files of a layout folder: catalogue parts with layouts, and changes.
+"""What executors do in each stage of a build; `pipeline.building.workspace` runs these functions.
 
-Fragments are ordered by id. A part is a run of consecutive fragments merged column by column. Each fragment
-also yields one changes file. This module does not depend on Spark.
+Fragments are ordered by id. A part is a run of consecutive fragments, merged column by column and indexed.
+Each fragment also yields one file of changes.
 """
 
-from __future__ import annotations
-
 import time
-from collections.abc import Iterable, Sequence
+import uuid
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,11 +18,13 @@ from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.building.fragments import (
+    FragmentWriter,
     WrittenFile,
     changes_of,
     handles_of,
     map_fragment,
 )
+from pubsub_cluster.pipeline.building.workspace import Batches, Report, partition_id
 from pubsub_cluster.pipeline.directory import directory_columns
 from pubsub_cluster.protocol.batch import decode_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_columns
@@ -36,6 +37,7 @@ from pubsub_cluster.storage.layout_folder import ChangesInfo, PartInfo, write_ch
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.report import summarise
+from pubsub_cluster.tuner.statistics.frequencies_file import from_bytes
 from pubsub_cluster.tuner.statistics.selectivity import (
     BATCHES_HELD_MAX,
     SAMPLE_EVENTS_MAX,
@@ -52,11 +54,7 @@ FIRST_GENERATION = 1
 class PlacedFragment(NamedTuple):
     """A fragment and its offset in the catalogue.
 
-    Attributes
-    ----------
-    file : str
-    first : int
-        Number of preceding subscriptions. Its handles and versions start at ``first + 1``.
+    So many subscriptions precede it; its handles and versions start at ``first + 1``.
     """
 
     file: str
@@ -66,11 +64,7 @@ class PlacedFragment(NamedTuple):
 def place(fragments: Sequence[WrittenFile], part_count: int) -> list[list[PlacedFragment]]:
     """Split fragments, in id order, into non-empty parts of similar size.
 
-    Parameters
-    ----------
-    fragments : sequence of WrittenFile
-    part_count : int
-        Maximum number of parts.
+    There are at most `part_count`.
     """
     total = sum(fragment.size_bytes for fragment in fragments) or 1
     parts: dict[int, list[PlacedFragment]] = {}
@@ -98,50 +92,15 @@ def merge(catalogues: Sequence[tuple[PackedCatalogue, U8 | None]]) -> PackedCata
 
 
 def make_part(
-    work: Path,
-    placed: Sequence[PlacedFragment],
-    path: Path,
-    version: int,
-    sample: EventStatistics | None = None,
-    constants: CostConstants | None = None,
-    max_bytes: int | None = None,
+    work: Path, placed: Sequence[PlacedFragment], path: Path, version: int, **options: Any
 ) -> tuple[PartInfo, dict[str, Any]]:
-    """Merge fragments, build their layout and write the part.
-
-    Parameters
-    ----------
-    work : Path
-        Where the fragments are.
-    placed : sequence of PlacedFragment
-    path : Path
-        Output file.
-    version : int
-        Version of the whole catalogue's last change.
-    sample : EventStatistics, optional
-        What probabilities are estimated from; without one all constants of an attribute are equally likely.
-    constants : CostConstants, optional
-    max_bytes : int, optional
-        Size limit for tables and clause clusters.
-
-    Returns
-    -------
-    PartInfo
-    dict
-        Figures of the layout (`tuner.report`).
-
-    Raises
-    ------
-    StoreError
-        A fragment is damaged.
-    LimitError, SegmentError
-        The catalogue does not fit.
-    """
+    """Merge fragments in `work`, and do `index_part`. A damaged fragment raises `StoreError`."""
     fragments = [(map_fragment(work / one.file), one.first) for one in placed]
     packed = merge([(one.catalogue, handles_of(one, first + 1)) for one, first in fragments])
     groups = (
         group for one, first in fragments for group in changes_of(one, handles_of(one, first + 1), first + 1)
     )
-    return index_part(packed, groups, path, version, sample, constants, max_bytes)
+    return index_part(packed, groups, path, version, **options)
 
 
 def index_part(
@@ -153,17 +112,16 @@ def index_part(
     constants: CostConstants | None = None,
     max_bytes: int | None = None,
 ) -> tuple[PartInfo, dict[str, Any]]:
-    """Like `make_part`, for a catalogue and the changes that make it."""
+    """Build the layout of a catalogue, and write the part; also return its figures (`tuner.report`).
+
+    `groups` has the changes that make the catalogue, and `version` is that of the whole catalogue's last one.
+    Without a `sample`, all constants of an attribute are equally likely. `max_bytes` limits the tables and
+    clause clusters. Raises `LimitError` or `SegmentError` if the catalogue does not fit.
+    """
     begin_s, cpu_begin_s = time.perf_counter(), time.process_time()
     reader = CatalogueReader.over(packed).remembering()
     layout = build_layout(
-        reader,
-        packed.counts,
-        version,
-        sample,
-        FIRST_GENERATION,
-        constants=constants,
-        max_bytes=max_bytes,
+        reader, packed.counts, version, sample, FIRST_GENERATION, constants=constants, max_bytes=max_bytes
     )
     if is_worth_preparing(layout, reader):
         # Imported only now, because it loads Numba.
@@ -218,3 +176,63 @@ def pick_events(
             least = np.sort(np.argpartition(keys, count)[:count])
             kept, keys = kept.take(pa.array(least)), keys[least]
     return kept
+
+
+class LayoutInputs(NamedTuple):
+    """What the layouts of all parts are built from. `frequencies`, if given, replaces the `samples` files."""
+
+    version: int
+    schema: Schema
+    samples: Sequence[str] = ()
+    frequencies: bytes | None = None
+    constants: CostConstants | None = None
+    max_bytes: int | None = None
+
+
+def sample_events(folder: Path, batches: Batches) -> Iterator[Report]:
+    """Write a sample of a partition's events."""
+    picked = pick_events(batches, partition_id())
+    if picked is not None:
+        name = f"{uuid.uuid4().hex}.parquet"
+        pq.write_table(picked, folder / name)
+        yield {"file": name}
+
+
+def write_fragments(folder: Path, batches: Batches, **options: Any) -> Iterator[Report]:
+    """Validate and pack a partition's subscriptions; `options` are those of `FragmentWriter`."""
+    writer = FragmentWriter(folder, **options)
+    for batch in batches:
+        yield from map(WrittenFile._asdict, writer.add(batch))
+    yield from map(WrittenFile._asdict, writer.finish())
+
+
+def part_task(folder: Path, placed: Sequence[PlacedFragment], inputs: LayoutInputs) -> Iterator[Report]:
+    """Merge fragments and index them."""
+    sample = (
+        read_sample([folder / name for name in inputs.samples], inputs.schema)
+        if inputs.frequencies is None
+        else from_bytes(inputs.frequencies)
+    )
+    info, summary = make_part(
+        folder,
+        placed,
+        _new_file(folder),
+        inputs.version,
+        sample=sample,
+        constants=inputs.constants,
+        max_bytes=inputs.max_bytes,
+    )
+    yield {
+        **info._asdict(),
+        "summary": summary,
+        "sampled_events": 0 if sample is None else sample.event_count,
+    }
+
+
+def changes_task(folder: Path, placed: PlacedFragment) -> Iterator[Report]:
+    """Write the change file of a fragment."""
+    yield make_changes(folder, placed, _new_file(folder))._asdict()
+
+
+def _new_file(folder: Path) -> Path:
+    return folder / f"{uuid.uuid4().hex}.packed"

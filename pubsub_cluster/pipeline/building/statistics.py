@@ -5,9 +5,6 @@ a few megabytes, mostly sampled events, so large numbers of them are merged on e
 driver.
 """
 
-from __future__ import annotations
-
-import itertools
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -23,18 +20,19 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.building.workspace import partition_id
+from pubsub_cluster.pipeline.io.batches import coalesced
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import has_scheme
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
-from pubsub_cluster.pipeline.matching.dropped import without_members
+from pubsub_cluster.pipeline.matching.documents import without_members
 from pubsub_cluster.pipeline.matching.events import BatchReader
 from pubsub_cluster.pipeline.matching.feeds import EventInput, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.storage.files import Location, locate, writing_into
-from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
+from pubsub_cluster.protocol.batch import check_payload, decode_payload
 from pubsub_cluster.protocol.batch.slicing import pieces_of
 from pubsub_cluster.tuner.messages import STATISTICS_FILE
 from pubsub_cluster.tuner.statistics.frequencies import NO_FREQUENCIES, EventCounter, Frequencies, merge
@@ -64,11 +62,7 @@ _ARROW_PART = pa.schema([("frequencies", pa.binary()), ("rejects", pa.list_(pa.s
 class Statistics(NamedTuple):
     """The result of a statistics job.
 
-    Attributes
-    ----------
-    frequencies : Frequencies
-    rejects : list of dict
-        What could not be counted, by file and reason: ``file, rows, first, reason, seen``.
+    `rejects` has what could not be counted, by file and reason: ``file, rows, first, reason, seen``.
     """
 
     frequencies: Frequencies
@@ -85,22 +79,8 @@ def count_files(
 ) -> Statistics:
     """Count the events in files; the driver gets the result, which is small.
 
-    Parameters
-    ----------
-    session : SparkSession
-    paths : sequence of str
-        As for `match_files`.
-    schema : Schema
-        The cluster's schema.
-    event_id : str
-        The event id column, if present; it is not counted as an attribute.
-    tasks : int, optional
-        Approximate number of tasks; derived from the input size by default.
-
-    Raises
-    ------
-    CallerError
-        There are no files, or none can be read.
+    `paths` and `tasks` are as for `match_files`. The column `event_id` is not counted as an attribute. Raises
+    `CallerError` if there are no files, or none can be read.
     """
     needs = Needs(schema=schema, everything=True, drop=[event_id])
 
@@ -120,50 +100,21 @@ def count_batches(
     batches: Iterator[pa.RecordBatch], read: BatchReader, schema: Schema, drop: Collection[str] = ()
 ) -> Iterator[pa.RecordBatch]:
     """Count the events of one task."""
-    partition = f"partition {partition_id()}"
-    part, seen = _TaskCounter(schema), 0
-    for payload, ids, file, first_row, *_ in read(_rebatch(batches), part.rejects):
+    counter, rejects, partition, seen = EventCounter(), Rejects(), f"partition {partition_id()}", 0
+    for payload, ids, file, first_row, *_ in read(coalesced(batches, EVENTS_PER_BATCH), rejects):
         source, first_row = (partition, seen) if first_row is None else (str(file), first_row)
         for start, piece in pieces_of(without_members(payload, drop), EVENTS_PER_BATCH):
-            part.add(piece, source, first_row + start, file)
+            rows = range(first_row + start, first_row + start + piece.header["event_count"])
+            try:
+                check_payload(piece.header, piece.buffers, _LIMITS)
+                raw = decode_payload(piece.header, piece.buffers, schema, _LIMITS)
+            except PubSubError as error:
+                rejects.add(file, error.condition, len(rows), f"row {rows.start}", error.seen)
+                continue
+            rejects.add_events(file, raw.refused, {at: f"row {rows[at]}" for at in raw.refused})
+            counter.add(raw, source, rows.start)
         seen += len(ids)
-    yield part.row()
-
-
-def _rebatch(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    """Regroup Spark's batches (10,000 rows by default) into batches of up to `EVENTS_PER_BATCH` rows."""
-    held: list[pa.RecordBatch] = []
-    for batch in itertools.chain(batches, [None]):
-        if held and (batch is None or sum(one.num_rows for one in held) >= EVENTS_PER_BATCH):
-            whole = pa.Table.from_batches(held).combine_chunks()
-            yield from whole.to_batches(max_chunksize=EVENTS_PER_BATCH)
-            held = []
-        if batch is not None:
-            held.append(batch)
-
-
-class _TaskCounter:
-    """Accumulates the frequencies and rejects of one task."""
-
-    def __init__(self, schema: Schema) -> None:
-        self.rejects = Rejects()
-        self._counter = EventCounter()
-        self._schema = schema
-
-    def add(self, payload: Payload, source: str, first_row: int, file: str | None) -> None:
-        count = payload.header["event_count"]
-        try:
-            check_payload(payload.header, payload.buffers, _LIMITS)
-            raw = decode_payload(payload.header, payload.buffers, self._schema, _LIMITS)
-        except PubSubError as error:
-            self.rejects.add(file, error.condition, count, f"row {first_row}", error.seen)
-            return
-        rows = [f"row {first_row + at}" for at in range(count)] if raw.refused else []
-        self.rejects.add_events(file, raw.refused, rows)
-        self._counter.add(raw, source, first_row)
-
-    def row(self) -> pa.RecordBatch:
-        return _row(self._counter.frequencies(), self.rejects)
+    yield _row(counter.frequencies(), rejects)
 
 
 def merge_parts(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
@@ -207,11 +158,7 @@ def write_statistics(
 ) -> Location:
     """Write the file for ``tune import-statistics`` and return its path. A URI needs `spark`.
 
-    Raises
-    ------
-    CallerError
-        `check_output` refuses the folder.
-    OSError
+    Raises `OSError`, or `CallerError` if `check_output` refuses the folder.
     """
     check_output(folder, output_kinds.STATISTICS, sources, spark)
     target = locate(folder, spark) if has_scheme(folder) else Path(folder)

@@ -5,8 +5,6 @@ Spark can safely run a task twice. `SharedWorkspace` is one folder that all host
 each task has its own, and files travel as table rows, which Spark stores with its own credentials.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os
@@ -23,9 +21,9 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import PubSubError, StoreError, error_from_dict
+from pubsub_cluster.pipeline.outputs import SHARE_REMEDY
 from pubsub_cluster.pipeline.storage.files import read_own, scratch_folder
 from pubsub_cluster.pipeline.storage.remote import RemotePath
-from pubsub_cluster.pipeline.storage.sharing import SHARE_REMEDY
 
 CHUNK_BYTES = 4 << 10
 """Bytes of a file per row. Spark sizes its batches by rows: 10,000 by default."""
@@ -117,9 +115,6 @@ class RemoteWorkspace:
         return read_own(self._spark, _ROWS, *self._stored).select("file", "position", "chunk")
 
 
-Workspace = SharedWorkspace | RemoteWorkspace
-
-
 def partition_id() -> int:
     """Return the number of the partition that this task works on."""
     context = TaskContext.get()
@@ -159,11 +154,7 @@ def _run_received(batches: Batches, tasks: Sequence[Task]) -> Batches:
 
 def _visible(folder: Path) -> Path:
     if not folder.is_dir():
-        raise StoreError(
-            "an executor cannot see the layout folder",
-            seen=str(folder),
-            remedy=SHARE_REMEDY,
-        )
+        raise StoreError("an executor cannot see the layout folder", seen=str(folder), remedy=SHARE_REMEDY)
     return folder
 
 

@@ -4,8 +4,6 @@ Each owner is one row: a name and a bitmap of the grid cells it is interested in
 additive, so partitioning does not affect them. This module does not depend on Spark.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -39,12 +37,7 @@ MEMBERS = pa.schema([("group", pa.int32()), ("owner", pa.string())])
 class Layout(NamedTuple):
     """A small, picklable reference to a layout generation.
 
-    Attributes
-    ----------
-    parts : tuple of Selection
-        One for each part.
-    share_count : int
-        Number of tasks that share the owners of each part.
+    It has a selection for each part, whose owners `share_count` tasks share.
     """
 
     parts: tuple[Selection, ...]

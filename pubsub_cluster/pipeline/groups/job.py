@@ -7,25 +7,30 @@
 
 All sums are integers, so row order and partitioning do not affect the result. The driver receives only
 per-cell totals (at most `tuner.multicast.grid.CELLS_MAX`) and one bit per kept cell and owner.
-"""
 
-from __future__ import annotations
+The output has ``members/``, a Parquet table of ``group`` and ``owner``, and ``groups.json`` with the grid,
+the group of each cell and the cost of each group. To find an event's group, locate its cell with
+`tuner.multicast.grid.Grid.from_json` and look it up in ``of_cell``; -1 is the catch-all set.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
+import orjson
 import pyarrow as pa
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
+from pyspark.sql.types import NumericType
 
 from pubsub_cluster.base.arrays import F8, I8, bit_counts
 from pubsub_cluster.base.errors import CallerError, LimitError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.groups.cells import (
     REFUSED,
     Layout,
@@ -39,8 +44,13 @@ from pubsub_cluster.pipeline.groups.cells import (
     total_batches,
     totals_of,
 )
+from pubsub_cluster.pipeline.io.bad_files import plain_path
+from pubsub_cluster.pipeline.io.frames import read_frames, union_of
+from pubsub_cluster.pipeline.io.listing import list_input
+from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.positions import column_named
-from pubsub_cluster.pipeline.outputs import inputs_of, with_inputs
+from pubsub_cluster.pipeline.outputs import check_output, check_shared, inputs_of, with_inputs
+from pubsub_cluster.pipeline.storage.files import locate_table, writing_into
 from pubsub_cluster.pipeline.storage.layouts import open_layout, select_parts
 from pubsub_cluster.storage.layout_folder import LayoutGeneration
 from pubsub_cluster.tuner.multicast.clustering import CellGrouping, form, group_members
@@ -62,19 +72,13 @@ DRIVER_BYTES_MAX = 1 << 30
 """Limit on membership bitmaps at the driver: enough for 6,000 cells and 1.4 million owners."""
 
 OWNER_CELLS_TYPE = "owner string, cells binary"
+GROUPS_FILE, MEMBERS_FOLDER = "groups.json", "members"
 
 
 class CellWeights(NamedTuple):
     """The distribution of events over grid cells.
 
-    Attributes
-    ----------
-    weight : float64[cells]
-        Events in each cell.
-    event_count : int
-        All events but refused ones.
-    refused : int
-        Events that violate the schema; excluded from the other counts.
+    `weight` has the events in each cell. Those that violate the schema count only as `refused`.
     """
 
     weight: F8
@@ -87,12 +91,10 @@ class GroupingResult(NamedTuple):
 
     Attributes
     ----------
-    groups : Groups
     members : DataFrame
         ``group int, owner string``: M_q, in no order.
     owner_count : int
         Owners with an interest in some cell.
-    events : CellWeights
     kept : DataFrame
         The source of `members`; persisted until `release`.
     """
@@ -160,13 +162,7 @@ def layout_interests(
 ) -> DataFrame:
     """Return one ``owner string, cells binary`` row per owner.
 
-    Parameters
-    ----------
-    session : SparkSession
-    layout : LayoutGeneration
-    grid : Grid
-    tasks : int, optional
-        Minimum number of tasks; defaults to the number of shuffle partitions.
+    There are at least `tasks` tasks, by default as many as shuffle partitions.
     """
     tasks = tasks or int(session.conf.get("spark.sql.shuffle.partitions") or 1)
     shares = -(-tasks // len(layout.parts)) if layout.parts else 1
@@ -205,7 +201,6 @@ def find_groups(
         A folder of ``pipeline build``.
     attributes : sequence of str
         The grid's attributes.
-    options : GroupOptions
     cells, spacing
         As for `choose_grid`.
     tasks : int
@@ -246,24 +241,9 @@ def group_owners(
 ) -> GroupingResult:
     """Form groups of owners by their interests.
 
-    Parameters
-    ----------
-    interests : DataFrame
-        One ``owner string, cells binary`` row per owner; persisted during the call.
-    grid : Grid
-    weights : CellWeights
-    options : GroupOptions
-    driver_bytes_max : int
-        Size limit for the membership bitmaps collected on the driver.
-    tell : callable, optional
-        Called with the name of each stage.
-
-    Raises
-    ------
-    CallerError
-        An option is out of range.
-    LimitError
-        The kept cells' members are too large for the driver.
+    `interests` is from `layout_interests`, and is persisted during the call. `tell` gets the name of each
+    stage. Raises `CallerError` if an option is out of range, and `LimitError` if the membership bitmaps of
+    the kept cells would take more than `driver_bytes_max` on the driver.
     """
     check_options(options)
     with _persisted(interests) as held:
@@ -333,3 +313,65 @@ def _picked(table: DataFrame, names: Sequence[str]) -> DataFrame:
             for name in names
         ]
     )
+
+
+class RejectedFile(NamedTuple):
+    """An input file that was skipped.
+
+    `rows` is None if the row count is unreadable.
+    """
+
+    file: str
+    rows: int | None
+    reason: str
+
+
+def open_events(
+    session: SparkSession, paths: Sequence[str], attributes: Sequence[str]
+) -> tuple[DataFrame, list[RejectedFile]]:
+    """Return the grid's columns of Parquet, ORC or Delta events, and the files that cannot be used.
+
+    A file is rejected if its footer is damaged, or if a column has another type than in the files before it.
+
+    Raises
+    ------
+    CallerError
+        There is no file, or none that can be read.
+    """
+    frames, listing = read_frames(session, list_input(session, paths))
+    listing.check_readable()
+    rejected = [RejectedFile(file, None, f"it cannot be read: {cause}") for file, cause in listing.bad]
+    expected: dict[str, str] = {}
+    usable = []
+    for frame in frames:
+        kinds = {
+            field.name: "number" if isinstance(field.dataType, NumericType) else field.dataType.simpleString()
+            for field in frame.schema
+            if field.name in attributes
+        }
+        if other := next((name for name in kinds if expected.get(name, kinds[name]) != kinds[name]), None):
+            reason = f"column {other} is {kinds[other]}, but {expected[other]} in the first file"
+            counts = frame.groupBy(F.input_file_name()).count().collect()
+            rejected += [RejectedFile(plain_path(file), rows, reason) for file, rows in counts]
+        else:
+            expected |= kinds
+            usable.append(frame.select(*map(column_named, kinds)))
+    return union_of(usable), sorted(rejected)
+
+
+def write_groups(found: GroupingResult, output: str | Path, facts: dict[str, Any]) -> dict[str, Any]:
+    """Write groups and members, replacing an earlier result; return the content of ``groups.json``.
+
+    The folder `output` is created if it is missing. `facts` are further keys for ``groups.json``.
+    """
+    spark = found.members.sparkSession
+    check_output(output, output_kinds.GROUPS, inputs_of(found.members), spark)
+    check_shared(output, spark)
+    body = {**facts, "owners": found.owner_count, "events": found.events.event_count}
+    body |= {"refused_events": found.events.refused, **found.groups.to_json()}
+    found.members.write.mode("overwrite").parquet(f"{absolute(output)}/{MEMBERS_FOLDER}")
+    with writing_into(locate_table(output, spark)) as local:
+        part = local / f"{GROUPS_FILE}.part"
+        part.write_bytes(orjson.dumps(body))
+        part.replace(local / GROUPS_FILE)
+    return body

@@ -3,8 +3,6 @@
 A damaged file is reported and skipped. Any other failure must fail the job, because a retry may succeed.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 from urllib.parse import unquote

@@ -1,8 +1,7 @@
-"""Takes apart the Arrow batches that a Python worker receives from `frames`."""
-
-from __future__ import annotations
+"""Splits and joins the Arrow batches of a Python worker."""
 
 import itertools
+import math
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Any
@@ -35,3 +34,17 @@ def partition_values(lines: pa.RecordBatch) -> dict[str, Any]:
         for name, value in values.items()
         if value is not None
     }
+
+
+def coalesced(
+    batches: Iterable[pa.RecordBatch], rows_min: int, size_bytes_min: float = math.inf
+) -> Iterator[pa.RecordBatch]:
+    """Join batches until they have so many rows or bytes, because each batch has a fixed cost."""
+    held, rows, size_bytes = list[pa.RecordBatch](), 0, 0
+    for batch in filter(len, batches):
+        held.append(batch)
+        rows, size_bytes = rows + len(batch), size_bytes + batch.get_total_buffer_size()
+        if rows >= rows_min or size_bytes >= size_bytes_min:
+            yield from pa.Table.from_batches(held).combine_chunks().to_batches()
+            held, rows, size_bytes = [], 0, 0
+    yield from pa.Table.from_batches(held).combine_chunks().to_batches() if held else ()

@@ -4,8 +4,6 @@ Spark's own parser needs one dialect and column order for all files and cannot s
 parsed by one task, because only its start tells whether a line end is inside quotes.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Applies date formats and `lower_names` to NDJSON lines and to tables, as the other commands do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pyspark.sql import Column, DataFrame
@@ -9,7 +7,7 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.pipeline.io.frames import LINE
-from pubsub_cluster.pipeline.io.positions import column_named, data_columns
+from pubsub_cluster.pipeline.io.positions import column_named, data_columns, quoted
 from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.fields import SAMPLE_EVENTS, FieldReader
 from pubsub_cluster.readers.options import ReadOptions
@@ -48,7 +46,7 @@ def _first_lines(frame: DataFrame) -> list[bytes]:
 
 def field_reader(options: ReadOptions) -> FieldReader:
     """Return the object with which a task applies the options."""
-    return FieldReader(options, DateReader(options.date_formats), _ignore)
+    return FieldReader(options, DateReader(options.date_formats), lambda *_: None)  # a task shows no note
 
 
 def _converted(frame: DataFrame, options: ReadOptions) -> DataFrame:
@@ -59,8 +57,7 @@ def _converted(frame: DataFrame, options: ReadOptions) -> DataFrame:
     for path in list(_text_paths(frame)) if options.date_formats else ():
         column, name = _dates_in(frame, path, fields), path[0]
         if len(path) > 1:
-            inner = ".".join("`" + step.replace("`", "``") + "`" for step in path[1:])
-            column = column_named(name).withField(inner, column)
+            column = column_named(name).withField(quoted(*path[1:]), column)
         frame = frame.withColumn(name, column.alias(name, metadata=frame.schema[name].metadata))
     return frame
 
@@ -82,7 +79,3 @@ def _paths_below(path: tuple[str, ...], kind: T.DataType) -> Iterator[tuple[str,
             yield from _paths_below((*path, field.name), field.dataType)
     elif isinstance(kind.elementType if isinstance(kind, T.ArrayType) else kind, T.StringType):
         yield path
-
-
-def _ignore(text: str, topic: str) -> None:
-    """Drop a note: a task cannot show it."""

@@ -4,8 +4,6 @@ Usually there is one. Files whose schemas Spark cannot merge, or that are partit
 DataFrame each, so no value is cast to another file's type.
 """
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re
@@ -21,7 +19,8 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.io.bad_files import BadFile, cause_of, is_damage
-from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, Listing, literal
+from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, Listing
+from pubsub_cluster.pipeline.io.paths import escape_glob
 from pubsub_cluster.pipeline.io.positions import HELPER_PREFIX, column_named, with_positions
 from pubsub_cluster.readers.partitions import Partition, partition_of, partition_types
 
@@ -51,20 +50,9 @@ def read_frames(
 ) -> Frames:
     """Return the rows of a listing, with partition columns and, for files, `positions` columns.
 
-    Parameters
-    ----------
-    spark : SparkSession
-    listing : Listing
-        Text formats are not parsed here: they give the column `LINE`.
-    schema : Schema
-        Settles the types of partition columns.
-    options : mapping of str to str, optional
-        For Spark's reader, such as Delta's ``versionAsOf``.
-
-    Raises
-    ------
-    CallerError
-        A table or its connector is missing, or Spark does not support a column's type.
+    Text formats are not parsed here: they give the column `LINE`. `schema` settles the types of partition
+    columns, and `options` are for Spark's reader. Raises `CallerError` if a table or its connector is
+    missing, or Spark does not support a column's type.
     """
     reader = _Reader(spark, listing, options or {})
     if listing.format in TABLE_FORMATS:
@@ -106,10 +94,8 @@ def _with_utf8_partitions(frame: DataFrame, files: dict[str, Partition], names: 
             frame = frame.withColumnRenamed(spark_name, name)
         pairs = ((_as_spark_reads(file, one)[spark_name], one.values[name]) for file, one in files.items())
         if corrections := {read: meant for read, meant in pairs if read != meant}:
-            table, column = (
-                F.from_json(F.lit(json.dumps(corrections)), "map<string, string>"),
-                column_named(name),
-            )
+            table = F.from_json(F.lit(json.dumps(corrections)), "map<string, string>")
+            column = column_named(name)
             frame = frame.withColumn(name, F.coalesce(F.try_element_at(table, column), column))
     return frame
 
@@ -180,4 +166,4 @@ class _Reader:
         """Return the given path if it means just these files: one listing is cheaper than a look-up each."""
         _, paths, listed, ignored, bad = self._listing
         is_whole = len(paths) == 1 and len(files) == len(listed) and not ignored and not bad
-        return list(paths) if is_whole and f"{paths[0]}/".startswith(base) else list(map(literal, files))
+        return list(paths) if is_whole and f"{paths[0]}/".startswith(base) else list(map(escape_glob, files))

@@ -4,8 +4,6 @@ Spark does the listing, so its file systems, credentials, glob patterns and rule
 files apply.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re
@@ -16,7 +14,7 @@ from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.bad_files import BadFile, bad_file, cause_of, plain_path
-from pubsub_cluster.pipeline.io.paths import absolute, has_scheme
+from pubsub_cluster.pipeline.io.paths import absolute, escape_glob, has_scheme
 from pubsub_cluster.readers.containers import TABLE_LOGS
 from pubsub_cluster.readers.partitions import Partition, partition_of, table_root
 
@@ -31,7 +29,6 @@ _SUFFIXES = {
 }  # fmt: skip
 _COMPRESSED = re.compile(r"\.(gz|bz2|zstd?|snappy|lz4|deflate)$")
 _NOT_DATA = (".md", ".txt", ".crc", ".tmp", ".yaml", ".yml", ".toml")
-_GLOB = re.compile(r"[\\*?\[\]{}]")
 _ICEBERG_METADATA = re.compile(r"(.*)/metadata/[^/]+\.metadata\.json")
 _REMOTE_FOLDERS_PROBED_MAX = 16
 _IGNORED_SHOWN_MAX = 5
@@ -104,7 +101,7 @@ def list_input(spark: SparkSession, paths: Sequence[str], form: str | None = Non
     given = tuple(dict.fromkeys(paths if form == "table" else map(_normal, paths)))
     if form in TABLE_FORMATS:
         return Listing(form, given, {})
-    patterns = tuple(literal(path) if os.path.exists(path) else path for path in given)
+    patterns = tuple(escape_glob(path) if os.path.exists(path) else path for path in given)
     listed = _listed(spark, patterns)
     files: dict[str, Partition] = {}
     roots = set()
@@ -138,11 +135,6 @@ def partitions_of(files: Iterable[str], folder: str) -> dict[str, Partition]:
     parents = {file: posixpath.dirname(file) for file in files}
     shared = {parent: partition_of(parent, table_root(folder)) for parent in set(parents.values())}
     return {file: shared[parent] for file, parent in parents.items()}
-
-
-def literal(path: str) -> str:
-    """Escape a path so that Spark does not read it as a glob pattern."""
-    return _GLOB.sub(r"\\\g<0>", path)
 
 
 def named_formats(files: Iterable[str]) -> dict[str, str]:
@@ -229,7 +221,7 @@ def _tables(spark: SparkSession, roots: set[str], files: dict[str, Partition]) -
 
 def _exists(spark: SparkSession, path: str) -> bool:
     try:
-        _listed(spark, [literal(path)])
+        _listed(spark, [escape_glob(path)])
     except CallerError:
         return False
     return True

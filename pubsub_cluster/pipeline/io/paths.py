@@ -4,8 +4,6 @@ The driver, the JVM and the Python workers each have their own working directory
 not even share a parent process.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 
@@ -27,3 +25,13 @@ def local_path(path: str | Path) -> Path | None:
     """Return a plain path or a ``file:`` URI as an absolute path; None for any other URI."""
     text = re.sub(r"(?i)^file:(//[^/]*)?(?=/)", "", str(path))
     return None if has_scheme(text) else Path(text).absolute()
+
+
+def escape_glob(path: object) -> str:
+    """Return a path in a form that Spark's readers do not expand."""
+    return re.sub(r"[\\*?\[\]{}]", r"\\\g<0>", str(path))
+
+
+def escape_existing(path: str) -> str:
+    """Return a path or pattern for Spark's readers. What exists locally under this name is no pattern."""
+    return escape_glob(path) if (local := local_path(path)) is not None and local.exists() else path

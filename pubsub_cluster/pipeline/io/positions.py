@@ -4,8 +4,6 @@ Spark numbers the rows of Parquet files. For other formats it gives the block of
 that block, from which `numbered` derives the numbers. They start at 1.
 """
 
-from __future__ import annotations
-
 from pyspark.sql import Column, DataFrame, Window
 from pyspark.sql import functions as F
 
@@ -18,7 +16,12 @@ _IN, _AT, _FIRST, _ROWS, _BEFORE = (HELPER_PREFIX + name for name in ("in", "at"
 
 def column_named(*path: str) -> Column:
     """Return a column, or a field of a struct, whatever characters the names have."""
-    return F.col(".".join("`" + step.replace("`", "``") + "`" for step in path))
+    return F.col(quoted(*path))
+
+
+def quoted(*path: str) -> str:
+    """Return a path as Spark SQL spells it."""
+    return ".".join("`" + step.replace("`", "``") + "`" for step in path)
 
 
 def data_columns(frame: DataFrame) -> list[str]:
@@ -43,19 +46,8 @@ def plain_file(name: str = FILE) -> Column:
 def numbered(found: DataFrame, source: DataFrame, file: str = "file", row: str = "row") -> DataFrame:
     """Number rows of text files: reads `source` once more, to count the rows of every block.
 
-    Parameters
-    ----------
-    found : DataFrame
-        Rows with `file`, `BLOCK` and `INDEX`.
-    source : DataFrame
-        Where they come from, all rows with their places, from `with_positions`.
-    file, row : str
-        Names of columns of `found`; `row` is set.
-
-    Returns
-    -------
-    DataFrame
-        `found` without `BLOCK` and `INDEX`.
+    `found` has the column `file`, and gets `row` in place of `BLOCK` and `INDEX`. `source` has all rows that
+    it comes from, `with_positions`.
     """
     counts = source.groupBy(F.col(FILE).alias(_IN), F.col(BLOCK).alias(_AT)).agg(
         F.min(INDEX).alias(_FIRST), F.count(F.lit(1)).alias(_ROWS)

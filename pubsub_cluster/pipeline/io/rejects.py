@@ -1,7 +1,5 @@
 """Counts rejected rows by file and reason in each task, and merges the counts."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterable, Mapping

@@ -42,12 +42,8 @@ def _compiled(
     if isinstance(condition, bytes):
         (holds, trees), otherwise = compile_ending(condition, schema, limits), k.KEEPS
     else:
-        holds, trees, otherwise, schema = (
-            compile_expression(condition),
-            [condition],
-            k.UNDECIDED,
-            EMPTY_SCHEMA,
-        )
+        holds, trees = compile_expression(condition), [condition]
+        otherwise, schema = k.UNDECIDED, EMPTY_SCHEMA
     terms = dict.fromkeys(term for tree in trees for term in terms_of(tree, schema))
     return (lambda event: k.ENDS if holds(event) else otherwise), list(terms)
 

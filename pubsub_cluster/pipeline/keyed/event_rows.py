@@ -1,7 +1,5 @@
 """The row in which a matched event travels to the task that decides for its key."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime, tzinfo
 from itertools import compress, pairwise, repeat
@@ -60,11 +58,8 @@ class EventRows:
         """Return a row for each event."""
         key, order_by, payload = self.settings.key, self.settings.order_by, events.payload
         assert key is not None
-        batch, names, places = (
-            (payload.header, payload.buffers, ()),
-            key_names(self.settings),
-            np.arange(len(events.ids)),
-        )
+        batch = payload.header, payload.buffers, ()
+        names, places = key_names(self.settings), np.arange(len(events.ids))
         hashes = event_keys(*batch, key, self.spelling)
         has_key = hashes != NO_KEY
         hashes = mixed(hashes ^ np.uint64(name_of("\0".join(names)))) * has_key
@@ -123,10 +118,8 @@ def from_documents(rows: pa.RecordBatch) -> Payload:
 
 def as_documents(payload: Payload) -> dict[str, pa.Array]:
     """Return the columns `DOCUMENT` and `HEADER`, with which single events can be shuffled."""
-    header, count = (
-        {"format": payload.header["format"], "times": time_kinds(payload.header)},
-        payload.header["event_count"],
-    )
+    header = {"format": payload.header["format"], "times": time_kinds(payload.header)}
+    count = payload.header["event_count"]
     if header["format"] == "columns":
         header["format"] = "msgpack"
         events: list[dict[Any, Any]] = [{} for _ in range(count)]

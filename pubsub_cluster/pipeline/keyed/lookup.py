@@ -1,7 +1,5 @@
 """Finds the present state of the rules that a decision concerns, and tests their `clear_when`."""
 
-from __future__ import annotations
-
 import functools
 import weakref
 import zlib

@@ -3,8 +3,6 @@
 Its values have the same buckets. The changes of the last micro-batch are still in ``decided``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from datetime import tzinfo
@@ -18,6 +16,7 @@ from pyspark.sql import functions as F
 from pubsub_cluster.alerts.ordering import depends_on_zone, is_ahead_of_utc
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.pipeline.io.paths import escape_glob
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET
 from pubsub_cluster.pipeline.keyed.lookup import Lookup
 from pubsub_cluster.pipeline.keyed.records import (
@@ -36,7 +35,6 @@ from pubsub_cluster.pipeline.matching.engine import engine_of
 from pubsub_cluster.pipeline.rules.generations import Generations
 from pubsub_cluster.pipeline.storage.files import Location, names_in, read_own, spark_path
 from pubsub_cluster.pipeline.storage.layouts import open_generation, select_layers
-from pubsub_cluster.pipeline.storage.remote import escape_glob
 from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR, BatchRecord, has_own_rules, read_batch
 from pubsub_cluster.storage.layout_folder import generation_name

@@ -4,8 +4,6 @@ An alert depends on the order of its events, which Spark's shuffle does not keep
 from `order_by`, and from each event's place in its source.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter
 from typing import NamedTuple

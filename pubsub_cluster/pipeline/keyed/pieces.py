@@ -4,8 +4,6 @@ Spark limits only the rows of a batch, but a decision takes memory for each matc
 a group's events is known only once all of them have arrived, so a large group waits in a file.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import tempfile
@@ -33,11 +31,8 @@ class Group:
 
     def __init__(self, schema: pa.Schema, files: ExitStack) -> None:
         self._schema, self._files, self._size_bytes = schema, files, 0
-        self._stored, self._positions, self._sizes = (
-            list[pa.RecordBatch](),
-            list[pa.RecordBatch](),
-            list[I8](),
-        )
+        self._stored, self._positions = list[pa.RecordBatch](), list[pa.RecordBatch]()
+        self._sizes = list[I8]()
         self._events: list[pa.RecordBatch | int] = []  # or where they begin in the file
         self._file: IO[bytes] | None = None
 

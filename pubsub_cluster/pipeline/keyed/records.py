@@ -1,12 +1,13 @@
 """What a keyed stream remembers. It is stored, so its meaning must not change.
 
-A row of the state has the records of all keys in one *bucket*, and the micro-batch that wrote it.
+A row of the state has the records of all keys in one *bucket*, and the micro-batch that wrote it. In `OPEN`,
+it has a *note* for each open alarm, with what its `cleared` needs once the rule has been removed.
 """
 
-from __future__ import annotations
+from collections import defaultdict
+from typing import Any, NamedTuple, TypeAlias
 
-from typing import Any, TypeAlias
-
+import msgspec
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
@@ -61,3 +62,46 @@ def joined(values: pa.Array, dtype: np.dtype[Any]) -> tuple[npt.NDArray[Any], I8
     return np.frombuffer(memoryview(data)[offsets[0] : offsets[-1]], dtype), np.diff(
         offsets
     ) // dtype.itemsize
+
+
+class Note(NamedTuple):
+    """An alarm's `RECORD` key and name, its key as text, and its rule's columns in the result."""
+
+    key: int
+    name: int
+    key_text: str | None
+    details: dict[str, Any]
+
+
+_decode = msgspec.msgpack.Decoder(list[Note]).decode
+
+
+class OpenAlarms:
+    """The notes of some buckets."""
+
+    def __init__(self, stored: pa.Array) -> None:
+        notes = (one for value in stored.drop_null().to_pylist() for one in _decode(value))
+        self._notes = {one[:2]: one for one in notes}
+
+    def add(self, keys: U8, names: U8, key_texts: pa.Array, details: pa.Array) -> None:
+        """Take alarms that have been reported."""
+        columns = keys.tolist(), names.tolist(), key_texts.to_pylist(), details.to_pylist()
+        self._notes.update((one[:2], one) for one in map(Note, *columns))
+
+    def of(self, records: Records) -> list[Note]:
+        """Return the notes that some records have. Those of 0.9.0 and earlier have none."""
+        names = zip(records["key"].tolist(), records["name"].tolist(), strict=True)
+        return list(filter(None, map(self._notes.get, names))) if self._notes else []
+
+    def column(self, buckets: I8, alarms: Records) -> pa.Array:
+        """Return `OPEN` for some buckets, given their open alarms."""
+        by_bucket = defaultdict[int, list[Note]](list)
+        found = self.of(alarms)
+        for bucket, note in zip(
+            buckets_of(np.array([one.key for one in found], np.uint64)).tolist(), found, strict=True
+        ):
+            by_bucket[bucket].append(note)
+        if not by_bucket:
+            return pa.nulls(len(buckets), pa.binary())
+        notes = map(by_bucket.get, buckets.tolist())
+        return pa.array([own and msgspec.msgpack.encode(own) for own in notes], pa.binary())

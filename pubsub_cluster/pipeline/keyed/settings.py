@@ -1,7 +1,5 @@
 """The options of a keyed stream or a backtest, which are those of a keyed queue."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

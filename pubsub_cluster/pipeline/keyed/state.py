@@ -8,8 +8,6 @@ all once the oldest is stale, which frees what has expired. It changes no earlie
 A run is durable before a list names it, and stays until none of the last few lists does.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

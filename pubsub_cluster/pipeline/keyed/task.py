@@ -5,8 +5,6 @@ sees everything about a key and can decide alone. It applies `pubsub_cluster.ale
 notifications and the new state as rows.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass
@@ -31,7 +29,6 @@ from pubsub_cluster.pipeline.directory import REMOVED
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.keyed.event_rows import BUCKET, HASH, MATCH, MATCHES, SCALE, TIME_RANK
 from pubsub_cluster.pipeline.keyed.lookup import Found, Lookup
-from pubsub_cluster.pipeline.keyed.open_alarms import Note, OpenAlarms
 from pubsub_cluster.pipeline.keyed.ordering import LATE, follows_expiry, in_order
 from pubsub_cluster.pipeline.keyed.pieces import Group, groups_of
 from pubsub_cluster.pipeline.keyed.records import (
@@ -40,6 +37,8 @@ from pubsub_cluster.pipeline.keyed.records import (
     RECORD,
     VALUE,
     WRITTEN_BY,
+    Note,
+    OpenAlarms,
     Records,
     buckets_of,
     joined,
@@ -134,10 +133,8 @@ class Decider:
     ) -> Iterator[pa.RecordBatch]:
         rows, positions = group.stored(), group.positions()
         (stored, counts), written_by = joined(rows[VALUE], RECORD), rows[WRITTEN_BY].to_numpy()
-        is_live, has_handle = (
-            self._is_live(stored),
-            np.isin(written_by, self.current_runs or ()).repeat(counts),
-        )
+        is_live = self._is_live(stored)
+        has_handle = np.isin(written_by, self.current_runs or ()).repeat(counts)
         changed, stored = [stored["key"][~is_live]], stored[is_live]
         stored["handle"] *= has_handle[is_live]
         alarms = OpenAlarms(rows[OPEN])
@@ -282,10 +279,8 @@ class Decider:
         return known, np.append(changed, decision.after.key)
 
     def _alerts(self, records: Records, handles: I8) -> Alerts:
-        rule, queue = (
-            handles.astype(np.uint64) << _HALF | records["checksum"],
-            np.full(len(records), _QUEUE, np.uint32),
-        )
+        rule = handles.astype(np.uint64) << _HALF | records["checksum"]
+        queue = np.full(len(records), _QUEUE, np.uint32)
         alerts = Alerts.padded(records["key"], rule, queue, records["seen"].copy(), records["told"])
         if self.settings.event_time:
             alerts.alarm[:], alerts.since[:] = records["alarm"], records["since"]

@@ -1,7 +1,5 @@
 """A table's columns and their types, and the settings of Spark that decide what a comparison means."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections import Counter
@@ -91,7 +89,6 @@ class TableColumn(NamedTuple):
 
     Attributes
     ----------
-    name : str
     kind : str
         ``long`` or ``string`` if it can hold event ids, ``void`` if all null, else the type's own name.
     paths : tuple of str

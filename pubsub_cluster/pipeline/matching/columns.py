@@ -4,8 +4,6 @@ Spark pays one call per column and row, so attributes of the same type are sent 
 them without creating a Python object per value.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -18,7 +16,7 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.pipeline.io.batches import by_file
-from pubsub_cluster.pipeline.io.positions import FILE, HELPER_PREFIX, column_named
+from pubsub_cluster.pipeline.io.positions import FILE, HELPER_PREFIX, column_named, quoted
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.column_types import (
     Family,
@@ -52,14 +50,14 @@ class ColumnPacking(NamedTuple):
     ----------
     arrays : dict of str to tuple of str
         Attributes of each array column, in its order.
-    single : tuple of str
-        Attributes sent unpacked, such as lists and structs.
+    single : dict of str to str
+        The column of each attribute that is sent unpacked, such as a list or a struct.
     as_json : tuple of str
         Those of `single` that are sent as JSON text, because they hold a VARIANT.
     """
 
     arrays: dict[str, tuple[str, ...]]
-    single: tuple[str, ...]
+    single: dict[str, str]
     as_json: tuple[str, ...] = ()
 
 
@@ -122,17 +120,16 @@ def packed_columns(
         elif not isinstance(kind, T.NullType):
             single[name] = column
     chosen = {to: F.array(*(column_named(name).cast(to) for name in names)) for to, names in groups.items()}
-    chosen |= {f"{_OWN}{number}": column for number, column in enumerate(single.values())}
-    arrays = {to: tuple(names) for to, names in groups.items()}
-    return chosen, ColumnPacking(arrays, tuple(single), tuple(as_json))
+    places = {name: f"{_OWN}{number}" for number, name in enumerate(single)}
+    chosen |= {places[name]: column for name, column in single.items()}
+    return chosen, ColumnPacking({to: tuple(names) for to, names in groups.items()}, places, tuple(as_json))
 
 
 def _readable(kind: T.DataType, column: Column) -> Column:
     """A field that no rule can name must not make the other fields of its column invalid."""
     if isinstance(kind, T.StructType):
         for field in filter(lambda one: _has_unreadable(one.dataType), kind):
-            name = "`" + field.name.replace("`", "``") + "`"
-            column = column.withField(name, _readable(field.dataType, column[field.name]))
+            column = column.withField(quoted(field.name), _readable(field.dataType, column[field.name]))
     elif isinstance(kind, T.ArrayType) and _has_unreadable(kind):
         return F.transform(column, lambda one: _readable(kind.elementType, one))
     elif isinstance(kind, T.MapType) and _has_unreadable(kind):
@@ -165,8 +162,7 @@ def unpack_columns(batch: pa.RecordBatch, packed: ColumnPacking) -> dict[str, An
     found: dict[str, Any] = {}
     for name, attributes in packed.arrays.items():
         found |= _split_lists(batch.column(name), attributes)
-    for number, attribute in enumerate(packed.single):
-        found[attribute] = batch.column(f"{_OWN}{number}")
+    found |= {attribute: batch.column(name) for attribute, name in packed.single.items()}
     for attribute in packed.as_json:
         found[attribute] = [text and json.loads(text) for text in found[attribute].to_pylist()]
     return found

@@ -1,7 +1,5 @@
 """Reads the conditions that end alerts. Only a decision tests them, so no catalogue has them."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads whole CSV files as events in a Python worker."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
@@ -12,8 +10,12 @@ from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.language.cells import Further, RowLine
 from pubsub_cluster.pipeline.io.csv_files import CsvFile, csv_files
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.documents import NdjsonReader, members_as_text, with_members
-from pubsub_cluster.pipeline.matching.dropped import without_members
+from pubsub_cluster.pipeline.matching.documents import (
+    NdjsonReader,
+    members_as_text,
+    with_members,
+    without_members,
+)
 from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, Events, table_events
 from pubsub_cluster.protocol.batch.from_arrow import column_keys
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
@@ -29,8 +31,6 @@ class CsvReader:
 
     Attributes
     ----------
-    options : ReadOptions
-    event_id : str or None
     unused, keep : collection of str
         The columns that are not attributes, and those for the result.
     file_numbers : mapping of str to int

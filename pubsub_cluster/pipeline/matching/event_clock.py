@@ -3,8 +3,6 @@
 The engine has one time for a batch. So it matches as if no rule had a window, and the matches are filtered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from datetime import UTC, datetime, tzinfo
 from typing import Literal, NamedTuple

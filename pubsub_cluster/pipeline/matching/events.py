@@ -4,8 +4,6 @@ A payload is what a publisher would send to a cluster, so the engine reads and r
 here. `Events` keeps the ids and file positions beside the payload, for the rows of the result.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -118,11 +116,7 @@ def encoded_events(events: list[dict[str, Any]], kinds: Mapping[str, str]) -> Pa
 def column_payload(columns: Mapping[str, Any], count: int) -> Payload:
     """Return events with typed attributes as a publisher would send them.
 
-    Parameters
-    ----------
-    columns : mapping of str to Arrow or NumPy array
-        Each of `count` values; there may be none.
-    count : int
+    Each column is an Arrow or NumPy array of `count` values. There may be no column.
     """
     if columns:
         return payload_from_columns(columns)
@@ -132,10 +126,7 @@ def column_payload(columns: Mapping[str, Any], count: int) -> Payload:
 def json_payload(texts: pa.Array) -> Payload:
     """Return events given as JSON objects, whose attributes may be of any kind.
 
-    Parameters
-    ----------
-    texts : pyarrow.Array
-        Strings; a null is refused as an invalid event.
+    A null is refused as an invalid event.
     """
     values = utf8_of_arrow(texts.fill_null("null"))
     buffers: list[Buffer] = [values.offsets.tobytes(), values.data.data.cast("B")]

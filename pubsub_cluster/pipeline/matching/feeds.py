@@ -4,8 +4,6 @@ A feed is a DataFrame and the function that turns its Arrow batches into events.
 DataFrame holds the rows. On the *direct* route it holds task numbers, and the workers read the files.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -32,10 +30,10 @@ from pubsub_cluster.pipeline.matching.csv_events import CsvReader
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader, read_documents
 from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, ID, KEPT, BatchReader, Events
 from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
-from pubsub_cluster.pipeline.matching.kept import kept_types, with_kept
+from pubsub_cluster.pipeline.matching.kept import check_keep_all, kept_types, with_kept
+from pubsub_cluster.pipeline.matching.keyed_input import by_key_and_time, without_replaced
 from pubsub_cluster.pipeline.matching.needs import CHANGE_TYPE, Needs
 from pubsub_cluster.pipeline.matching.plan import assign_files
-from pubsub_cluster.pipeline.matching.sorting import by_key_and_time, without_replaced
 from pubsub_cluster.readers.options import ReadOptions
 
 ROUTES = ("auto", "spark")
@@ -58,9 +56,6 @@ class EventInput(NamedTuple):
 
     Attributes
     ----------
-    feeds : list of Feed
-    id_type : DataType
-    needs : Needs
     columns : list of TableColumn, or None
         None for JSON documents, which have no fixed columns.
     route, reason : str
@@ -209,10 +204,7 @@ def listed_input(
     csv, notes = csv or ReadOptions(), list[str]()
     values = _value_options(needs, csv)
     may_be_direct = route == "auto" and not options and values is None
-    if "*" in needs.keep and listing.format == "ndjson":
-        raise CallerError(
-            "JSON events have no fixed columns for `keep` to take", seen="*", remedy="Name the members."
-        )
+    check_keep_all(needs.keep, listing.format)
     # Only Spark knows the types that kept columns have for it, and it sorts its own rows faster.
     if (needs.keep or needs.is_backtest) and listing.format != "ndjson":
         may_be_direct = False

@@ -4,20 +4,10 @@
 metadata, which Spark keeps in Parquet footers and DataFrames.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Any
 
-from pubsub_cluster.language.expression import (
-    Atom,
-    Computed,
-    Is,
-    Presence,
-    Quantified,
-    full_name,
-    paths_of,
-)
+from pubsub_cluster.language.expression import Atom, Computed, Is, Presence, Quantified, full_name, paths_of
 from pubsub_cluster.language.geometry import coordinate_paths
 
 LOST_KEY = "pubsub_cluster.lost"

@@ -1,7 +1,5 @@
 """Decides from names and Parquet footers whether workers can read files themselves and get Spark's rows."""
 
-from __future__ import annotations
-
 import json
 import os
 import posixpath
@@ -18,11 +16,11 @@ from pubsub_cluster.pipeline.matching.column_types import TableColumn, ValueType
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader
 from pubsub_cluster.pipeline.matching.events import BatchReader
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
-from pubsub_cluster.pipeline.matching.line_slices import LineSliceReader
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import FileSlice
 from pubsub_cluster.pipeline.matching.slices import (
     READ_ERRORS,
+    LineSliceReader,
     SliceReader,
     open_parquet,
     pack_tasks,

@@ -4,8 +4,6 @@ The engine refuses a whole event. But most columns are read only for the sake of
 rule must not take matches from the others. So a refused event is matched again without such values.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Mapping
 from typing import Any
@@ -34,12 +32,8 @@ def checksum_of(column: str) -> int:
 class LenientMatcher:
     """Matches the batches of one task.
 
-    Parameters
-    ----------
-    optional : mapping of str to bool
-        As from `Needs.optional`.
-    notes : set of str
-        Gets a warning for each column in which a rule on any attribute has skipped something.
+    `optional` is from `Needs.optional`. `notes` gets a warning for each column in which a rule on any
+    attribute has skipped something.
     """
 
     def __init__(self, optional: Mapping[str, bool], notes: set[str]) -> None:

@@ -4,8 +4,6 @@ There is one task for each partition of the events and each bundle of catalogue 
 refuses the same events, so only the first bundle reports them. `task` has the code that the workers then run.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection
 from functools import partial

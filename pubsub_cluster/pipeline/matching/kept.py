@@ -4,8 +4,6 @@ A column of a table travels beside the attributes and keeps its type. A member o
 a CSV file, has no declared type and is kept as text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeAlias
 
@@ -36,6 +34,14 @@ def kept_names(keep: Keep) -> dict[str, str]:
             )
         names[source] = name
     return names
+
+
+def check_keep_all(keep: Mapping[str, str], form: str) -> None:
+    """Raise `CallerError` if all columns are to be kept of files that have none."""
+    if "*" in keep and form == "ndjson":
+        raise CallerError(
+            "JSON events have no fixed columns for `keep` to take", seen="*", remedy="Name the members."
+        )
 
 
 def _listed(keep: Any) -> Iterable[Any]:

@@ -4,8 +4,6 @@ Each column costs time on its way from Spark to Python, so a job leaves out the 
 subscriptions nor the schema concern. A column is always read whole, because operators may test its structure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from pubsub_cluster.alerts.attributes import name_of, path_of
@@ -27,7 +25,6 @@ class Needs:
     ----------
     attributes : iterable of str
         Those that subscriptions name.
-    schema : Schema
     everything : bool
         The whole event counts, whatever the subscriptions name.
     event_id : str, optional

@@ -5,8 +5,6 @@ Otherwise parts are split into bundles that fit, and events are read or shuffled
 subscription is in one part, so results are simply concatenated.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from pubsub_cluster.base.errors import LimitError
@@ -26,14 +24,8 @@ TASK_BYTES_MIN, TASK_BYTES_MAX = 4 << 20, 128 << 20
 class MatchPlan(NamedTuple):
     """The division of catalogue parts into bundles.
 
-    Attributes
-    ----------
-    bundles : tuple of tuple of int
-        Parts that a worker maps together; one bundle where all fit.
-    layout_bytes : int
-        Total size of the parts.
-    room_bytes : int
-        Memory budget per host for mapped layouts.
+    A bundle has the parts that a worker maps together; there is only one if all fit. `layout_bytes` is the
+    size of all parts, and `room_bytes` a host's memory budget for them.
     """
 
     bundles: tuple[tuple[int, ...], ...]
@@ -60,18 +52,8 @@ def choose_plan(
 ) -> MatchPlan:
     """Bundle the parts of a catalogue.
 
-    Parameters
-    ----------
-    generation : LayoutGeneration
-    room_bytes : int, optional
-        Memory of a host for mapped layouts; by default half of what an executor has beside its heap.
-    spark : SparkSession, optional
-        Without it, executors are taken to be like this machine.
-
-    Raises
-    ------
-    LimitError
-        One part alone is larger than that.
+    By default, `room_bytes` is half of what an executor has beside its heap. Without `spark`, executors are
+    taken to be like this machine. Raises `LimitError` if one part alone is larger.
     """
     budget = int(MEMORY_SHARE * executor_memory_bytes(spark)) if room_bytes is None else room_bytes
     bundles: list[list[int]] = []
@@ -95,18 +77,8 @@ def choose_plan(
 class FileSlice(NamedTuple):
     """A fraction of a Parquet file: the row groups whose middle row falls within it.
 
-    Of an NDJSON file, it is the lines that start within this fraction of its bytes.
-
-    Attributes
-    ----------
-    path : str
-    file_idx : int
-        Index among all files, sorted by path.
-    start, stop : int
-        The slice covers rows from ``start / size`` to ``stop / size`` of the file. These are not file
-        offsets.
-    size : int
-        1 or more.
+    Of an NDJSON file, it is the lines that start within this fraction of its bytes. The fraction runs from
+    ``start / size`` to ``stop / size``, so these are no file offsets. `file_idx` counts all files by path.
     """
 
     path: str
@@ -123,19 +95,8 @@ class FileSlice(NamedTuple):
 def assign_files(sizes: dict[str, int], cores: int, tasks: int | None = None) -> list[list[FileSlice]]:
     """Split files among tasks so that each reads about the same number of bytes.
 
-    Parameters
-    ----------
-    sizes : dict of str to int
-        Bytes by path.
-    cores : int
-        Concurrent tasks. Large inputs get a multiple of this, so that all cores finish together.
-    tasks : int, optional
-        Approximate number of tasks; derived from the input size by default.
-
-    Returns
-    -------
-    list of list of FileSlice
-        What each task reads.
+    `sizes` has the bytes by path. By default, the approximate number of `tasks` follows from their sum; for
+    large inputs it is a multiple of `cores`, so that all finish together.
     """
     files = [(path, max(size, 1)) for path, size in sorted(sizes.items())]
     total = sum(size for _, size in files)

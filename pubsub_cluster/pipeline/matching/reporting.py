@@ -4,8 +4,6 @@ A DataFrame runs whenever its owner asks for rows, so tasks send their messages 
 driver issues a warning as each task's update arrives.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from typing import Any, NamedTuple, TypeAlias

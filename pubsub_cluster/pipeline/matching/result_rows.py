@@ -1,7 +1,5 @@
 """The columns of a matching result, and the Arrow batches in which workers return its rows."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -28,7 +26,6 @@ class ResultRows(NamedTuple):
 
     Attributes
     ----------
-    schema : pyarrow.Schema
     details : tuple of str
         The keys of `PLURALS` that the result has.
     per_event : bool

@@ -1,7 +1,5 @@
 """Decides on the driver which columns a matching result has."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pyarrow as pa

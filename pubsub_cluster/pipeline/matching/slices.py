@@ -1,10 +1,10 @@
-"""Reads slices of local Parquet files in a Python worker, by row group."""
+"""Reads slices of local files in a Python worker: Parquet by row group, and NDJSON by byte range."""
 
-from __future__ import annotations
-
+import codecs
 import dataclasses
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.documents import NdjsonReader, with_members
 from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, Events, table_events
 from pubsub_cluster.pipeline.matching.plan import FileSlice
 from pubsub_cluster.readers.formats.tables import int96_types
@@ -24,6 +25,7 @@ NESTED_EVENTS_ENCODED_MAX = 1 << 12
 
 READ_ERRORS = (pa.ArrowException, OSError, EOFError)
 NOT_PARQUET = "the file cannot be read as Parquet"
+CHUNK_BYTES = 4 << 20
 
 
 def open_parquet(path: str) -> pq.ParquetFile:
@@ -127,3 +129,35 @@ def slices_of(tasks: Sequence[bytes], numbers: Iterable[pa.RecordBatch]) -> Iter
 
 def _array(column: pa.ChunkedArray) -> pa.Array:
     return column.chunk(0) if column.num_chunks == 1 else pa.concat_arrays(column.chunks)
+
+
+@dataclasses.dataclass(frozen=True)
+class LineSliceReader:
+    """As `SliceReader`, for uncompressed NDJSON with an id member."""
+
+    tasks: Sequence[bytes]
+    lines: NdjsonReader
+    partitions: Mapping[str, Mapping[str, Any]]
+
+    def __call__(self, numbers: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
+        """Yield events. The engine reports malformed lines."""
+        for one in slices_of(self.tasks, numbers):
+            values = self.partitions.get(posixpath.dirname(one.path), {})
+            members = {name: value for name, value in values.items() if value is not None}
+            for lines in read_lines(one):
+                yield self.lines.events(with_members(lines, members), None, one.path)
+
+
+def read_lines(one: FileSlice) -> Iterator[list[bytes]]:
+    """Yield the lines that start within a slice, without blank ones."""
+    with open(one.path, "rb", buffering=1 << 16) as file:
+        if one.start:
+            file.seek(one.start - 1)
+            file.readline()
+        while (at := file.tell()) < one.stop and (lines := file.readlines(min(CHUNK_BYTES, one.stop - at))):
+            if file.tell() - len(lines[-1]) >= one.stop:
+                lines.pop()
+            if at == 0:
+                lines[0] = lines[0].removeprefix(codecs.BOM_UTF8)
+            if kept := [line for line in lines if line and not line.isspace()]:
+                yield kept

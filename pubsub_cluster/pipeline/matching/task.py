@@ -5,10 +5,7 @@ the job unless it is ``strict``. Small result batches are joined, because Spark 
 batch.
 """
 
-from __future__ import annotations
-
 import contextlib
-import functools
 import itertools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
@@ -19,16 +16,15 @@ import pyarrow as pa
 from pubsub_cluster.alerts.columns import Mask
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import EventError, LimitError
+from pubsub_cluster.pipeline.io.batches import coalesced
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.change_feed import current_events
-from pubsub_cluster.pipeline.matching.documents import converted
-from pubsub_cluster.pipeline.matching.dropped import without_members
+from pubsub_cluster.pipeline.matching.documents import converted, note_unopened, opened, without_members
 from pubsub_cluster.pipeline.matching.engine import EVENTS_PER_CALL_MAX, BatchMatches, PartsEngine, engine_of
-from pubsub_cluster.pipeline.matching.envelopes import note_unopened, opened
 from pubsub_cluster.pipeline.matching.event_clock import EventClock
 from pubsub_cluster.pipeline.matching.events import BatchReader, Events
 from pubsub_cluster.pipeline.matching.invalid_values import LenientMatcher
 from pubsub_cluster.pipeline.matching.kept import kept_values
+from pubsub_cluster.pipeline.matching.keyed_input import current_events
 from pubsub_cluster.pipeline.matching.result_rows import (
     ENTRY_COLUMN,
     ID_COLUMN,
@@ -65,15 +61,12 @@ class MatchOptions(NamedTuple):
     ----------
     at_us : int, EventClock or None
         The evaluation time. With None, the input has it in the column `CLOCK`.
-    rows : ResultRows
     keep : mapping of str to str, optional
         As in `Needs`.
     envelope : str, optional
         The envelope to open. Without it, envelopes are only reported.
     strict : bool
         Fail at the first reject.
-    reporter : Reporter, optional
-    forward : callable, optional
     values : ReadOptions, optional
         As in `EventInput`.
     drop : collection of str
@@ -103,27 +96,6 @@ class MatchOptions(NamedTuple):
     needs_ids: bool = True
 
 
-def _coalesce[**P](work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
-    """Coalesce small result batches, since Spark has a fixed cost per batch."""
-
-    @functools.wraps(work)
-    def combined(*args: P.args, **options: P.kwargs) -> Iterator[pa.RecordBatch]:
-        held: list[pa.RecordBatch] = []
-        rows = size_bytes = 0
-        for batch in work(*args, **options):
-            if batch.num_rows:
-                held.append(batch)
-                rows, size_bytes = rows + batch.num_rows, size_bytes + batch.get_total_buffer_size()
-            if rows >= RESULT_ROWS or size_bytes >= RESULT_SIZE_BYTES:
-                yield from pa.Table.from_batches(held).combine_chunks().to_batches()
-                held, rows, size_bytes = [], 0, 0
-        if held:
-            yield from pa.Table.from_batches(held).combine_chunks().to_batches()
-
-    return combined
-
-
-@_coalesce
 def match_batches(
     batches: Iterator[pa.RecordBatch],
     read: BatchReader,
@@ -132,6 +104,16 @@ def match_batches(
     reports: bool = True,
 ) -> Iterator[pa.RecordBatch]:
     """Match a task's events against one bundle; with `reports`, the last rows are the rejects."""
+    return coalesced(_results(batches, read, selection, options, reports), RESULT_ROWS, RESULT_SIZE_BYTES)
+
+
+def _results(
+    batches: Iterator[pa.RecordBatch],
+    read: BatchReader,
+    selection: Selection,
+    options: MatchOptions,
+    reports: bool,
+) -> Iterator[pa.RecordBatch]:
     rejects, notes, at_us, rows = Rejects(), set[str](), options.at_us, options.rows
     if at_us is None:
         if (head := next((batch for batch in batches if batch.num_rows), None)) is None:

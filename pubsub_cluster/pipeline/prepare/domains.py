@@ -1,15 +1,13 @@
 """Validates attribute domains with native Spark column expressions.
 
 Each raw column yields a value column (null where invalid) and a reason column with the same messages as
-`language.events`. No data is sent to Python.
+`language.events`. Only times in text are sent to Python.
 
 Text from untyped files (CSV) is parsed first: integers may be written as 2.0, floats round to the nearest
 double, and booleans are true or false in any case. Strings from typed sources are never parsed as numbers.
 
 Without this module, preparing two million flights from Parquet takes 3.1 times as long.
 """
-
-from __future__ import annotations
 
 from typing import NamedTuple
 
@@ -21,14 +19,10 @@ from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
-from pubsub_cluster.language.timestamps import BASIC_TIME_TEXT, TIME_TEXT
+from pubsub_cluster.language.timestamps import timestamp_us
 
 NUMBER_TEXT = r"\A *[+-]?([0-9]+([.][0-9]*)?|[.][0-9]+)([eE][+-]?[0-9]+)? *\z"
 POINT_ZERO = r"([0-9])[.]0*( *)\z"
-_RFC_3339 = (
-    r"\A[0-9]{4}-(0[1-9]|1[0-2])-(0[1-9]|[12][0-9]|3[01])[Tt ]([01][0-9]|2[0-3]):[0-5][0-9]:([0-5][0-9]|60)"
-    r"([.][0-9]+)?([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])\z"
-)
 OUT_OF_RANGE = "is outside the range of a double"
 _NULL_TYPES = {
     DomainKind.INTEGER: "long", DomainKind.FLOAT: "long", DomainKind.BOOLEAN: "boolean",
@@ -41,12 +35,7 @@ _LISTED = (DomainKind.ENUMERATED, DomainKind.HIERARCHICAL)
 class CheckedColumn(NamedTuple):
     """A raw column validated against an attribute's domain.
 
-    Attributes
-    ----------
-    value : Column
-        Null if missing or invalid.
-    reason : Column
-        The error message; meaningful only for invalid values.
+    `value` is null if it is missing or invalid. `reason` is the error message of an invalid one.
     """
 
     value: Column
@@ -62,16 +51,7 @@ def checked(
 ) -> CheckedColumn | None:
     """Validate a raw column as an attribute; None if the domain does not accept its type.
 
-    Parameters
-    ----------
-    raw : Column
-    kind : DataType
-        Type of `raw`.
-    attribute : Attribute
-    limits : Limits
-        `string_size_bytes_max` applies.
-    parse_text : bool
-        Read numbers and booleans from text.
+    With `parse_text`, numbers and booleans are read from text.
     """
     messages = _ErrorMessages(attribute, limits)
     domain = attribute.domain
@@ -198,10 +178,10 @@ def _of_text(
     if domain in _LISTED:
         return CheckedColumn(F.when(raw.isin(*messages.texts), raw), reason)
     if domain is DomainKind.TIMESTAMP:
-        if parse_text:
-            micros = F.coalesce(raw.try_cast("long"), _timestamp_us(raw))
-            return CheckedColumn(F.timestamp_micros(micros), reason)
-        return CheckedColumn(F.timestamp_micros(_timestamp_us(raw)), reason)
+        # `CsvTable` has turned the times of a CSV file into microseconds.
+        return CheckedColumn(
+            F.timestamp_micros(raw.try_cast("long") if parse_text else _timestamp_us(raw)), reason
+        )
     return _parsed(raw, domain, messages, reason) if parse_text else None
 
 
@@ -223,46 +203,6 @@ def _parsed(text: Column, domain: DomainKind, messages: _ErrorMessages, reason: 
 
 
 def _timestamp_us(text: Column) -> Column:
-    """Do what `language.timestamps.timestamp_us` does, in UTC and not in the session's zone."""
-    pattern, extended = rf"\A{TIME_TEXT}\z", F.regexp_replace(text, BASIC_TIME_TEXT, "$1-$2-$3T$4:$5:$6")
-
-    def group(number: int, default: str) -> Column:
-        return F.regexp_replace(F.regexp_extract(extended, pattern, number), r"\A\z", default)
-
-    clock = F.concat_ws(":", F.lpad(group(2, "0"), 2, "0"), group(3, "00"), group(4, "00"))
-    parts = group(1, ""), clock, group(5, "0"), group(7, "+00"), group(8, "00")
-    # As the element of an array, the rewritten text is computed once and not for each of its uses.
-    rewritten = F.transform(F.array(F.format_string("%sT%s.%s%s:%s", *parts)), _rfc_3339_us)[0]
-    return F.when(text.rlike(_RFC_3339), _rfc_3339_us(text)).otherwise(rewritten)
-
-
-def _rfc_3339_us(text: Column) -> Column:
-    """Return RFC 3339 texts as microseconds since the epoch, and others as null.
-
-    The pattern fixes where everything stands, so that parts are cut out by position. Days are counted by
-    arithmetic (eras of 400 years, years from March on), since Spark's dates know no year 0.
-    """
-
-    def part(start: int, size: int) -> Column:
-        return F.substring(text, start, size).try_cast("long")
-
-    year, month, day = part(1, 4), part(6, 2), part(9, 2)
-    hour, minute, second = part(12, 2), part(15, 2), part(18, 2)
-    is_leap = (year % 4 == 0) & ((year % 100 != 0) | (year % 400 == 0))
-    month_days = (
-        F.when(month == 2, F.when(is_leap, 29).otherwise(28)).when(month.isin(4, 6, 9, 11), 30).otherwise(31)
-    )
-    # Start years in March and add 400 so that nothing below is negative.
-    shifted = year + 400 - F.when(month <= 2, 1).otherwise(0)
-    year_day = F.floor((153 * ((month + 9) % 12) + 2) / 5) + day - 1
-    days = 365 * shifted + F.floor(shifted / 4) - F.floor(shifted / 100) + F.floor(shifted / 400) + year_day
-    days = days - F.lit(719_468 + 146_097)
-    zulu = F.upper(F.right(text, F.lit(1))) == "Z"
-    sign = F.when(F.substring(text, -6, 1) == "-", -1).otherwise(1)
-    offset = sign * (part(-5, 2) * 60 + part(-2, 2))
-    utc_minutes = hour * 60 + minute - F.when(zulu, F.lit(0)).otherwise(offset)
-    is_right = (day <= month_days) & ((second < 60) | (F.pmod(utc_minutes, F.lit(1440)) == 1439))
-    digits = F.regexp_extract(text, r"[.]([0-9]{1,6})", 1)
-    micros = F.when(digits == "", F.lit(0)).otherwise(F.rpad(digits, 6, "0").try_cast("long"))
-    instant = ((days * 1440 + utc_minutes) * 60 + second) * 1_000_000 + micros
-    return F.when(text.rlike(_RFC_3339), F.when(is_right, instant.cast("long")))
+    """Read times by the cluster's own grammar, in UTC and not in the session's zone."""
+    read = F.udf(lambda one: timestamp_us(one or ""), T.LongType(), useArrow=True)
+    return read(F.when(F.is_valid_utf8(text), text))

@@ -1,7 +1,5 @@
 """The Spark job that validates raw files and writes events and rejects as Parquet."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any, NamedTuple
@@ -16,17 +14,16 @@ from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.positions import BLOCK, column_named, numbered, plain_file
-from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.prepare.output import Output
+from pubsub_cluster.pipeline.outputs import check_output, check_shared
 from pubsub_cluster.pipeline.prepare.sources import InputValidator, ValidatedInput
 from pubsub_cluster.pipeline.prepare.tables import (
     EVENT_ID,
     REJECTED,
+    Output,
     good_events,
     rejected_values,
     rejects_of_files,
 )
-from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.readers.options import ReadOptions
 
 EVENTS_FOLDER = "events"
@@ -45,7 +42,6 @@ class PreparedEvents(NamedTuple):
         Files read, rows read of them, events written, and rows rejected.
     reasons : dict of str to int
         Rejected values, records or files by reason; a row may have several bad values.
-    bad_files : tuple of BadFile
     left_out : list of str
         Columns without a declared attribute.
     without_column : list of str
@@ -86,10 +82,8 @@ def prepare_events(
 
     Parameters
     ----------
-    spark : SparkSession
     paths : sequence of str
         Files, folders or patterns.
-    schema : Schema
     output : str
         Folder; gets ``events`` and ``rejects``, both Parquet.
     form : str, optional
@@ -102,7 +96,6 @@ def prepare_events(
         Options for Spark's reader. For CSV, only ``sep`` and ``nullValue``.
     csv : ReadOptions, optional
         Overrides the detection of a CSV file's dialect; its date formats apply to all files.
-    limits : Limits
     overwrite : bool
         Replace what an earlier run has written.
     on_stage : callable

@@ -4,8 +4,6 @@ JSON values are untyped, so they are checked by `language` rather than by Spark 
 table has a list of values per attribute.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate
 from typing import Any
@@ -54,14 +52,8 @@ Problem = tuple[str | None, str, str]
 class LineReader:
     """Reads lines as events of a schema.
 
-    Parameters
-    ----------
-    schema : Schema
-    limits : Limits
-    mapping : dict of str to str, optional
-        Maps old names to new ones. Nested fields are named by path, such as ``payload.user``.
-    id_name : str, optional
-        The event id field, after mapping; it becomes a string column. If it is mapped, an event needs it.
+    `mapping` has new names by old ones, and names nested fields by path, such as ``payload.user``. `id_name`
+    is the event id field after that; it becomes a string column. If it is mapped, an event needs it.
     """
 
     def __init__(

@@ -5,8 +5,6 @@ the first in file and line order is kept, or the last with `replace`, as ``load`
 to the file name and line number. Files that have no line per rule, such as YAML, are read on the driver.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
@@ -31,25 +29,29 @@ from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
-from pubsub_cluster.pipeline.io.paths import absolute, local_path
+from pubsub_cluster.pipeline.io.paths import absolute, escape_glob, local_path
 from pubsub_cluster.pipeline.io.positions import FILE, ROW, numbered, plain_file
-from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.prepare.output import Output
-from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
-from pubsub_cluster.pipeline.reading.cells import (
-    expression_bytes,
-    item_of_cells,
-    search_of_cell,
-    with_search_read,
-)
-from pubsub_cluster.pipeline.reading.columns import lookalike_notes, read_columns, with_standard_names
+from pubsub_cluster.pipeline.outputs import check_output, check_shared
+from pubsub_cluster.pipeline.prepare.tables import Output, rejects_of_files
 from pubsub_cluster.pipeline.reading.files import FileContents, RuleFiles, read_as_applied, read_documents
 from pubsub_cluster.pipeline.reading.frames import frame_of
 from pubsub_cluster.pipeline.reading.kinds import DOCUMENT_NAME, Kind, document_files, kind_of
-from pubsub_cluster.pipeline.reading.rows import FIELDS, Row, row_of_record
-from pubsub_cluster.pipeline.reading.tables import spark_schema, standard_table
-from pubsub_cluster.pipeline.storage.remote import escape_glob
-from pubsub_cluster.pipeline.storage.sharing import check_shared
+from pubsub_cluster.pipeline.reading.rows import (
+    FIELDS,
+    Row,
+    expression_bytes,
+    item_of_cells,
+    row_of_record,
+    search_of_cell,
+    with_search_read,
+)
+from pubsub_cluster.pipeline.reading.tables import (
+    lookalike_notes,
+    read_columns,
+    spark_schema,
+    standard_table,
+    with_standard_names,
+)
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import ReadOptions
 from pubsub_cluster.readers.dates import DateReader
@@ -77,7 +79,6 @@ class PreparedSubscriptions(NamedTuple):
         Numbers of files, and of subscriptions read, written and rejected. Blank lines are not counted.
     codes : dict of str to int
         How many were rejected, by the error's code.
-    bad_files : tuple of BadFile
     """
 
     subscriptions: str
@@ -97,16 +98,8 @@ def _may_confirm(written: bytes) -> bool:
 class SubscriptionPreparer:
     """Validates and normalises subscriptions against a schema and limits.
 
-    Parameters
-    ----------
-    schema : Schema
-    limits : Limits
-    owner : str, optional
-        Default owner.
-    date_format : str or sequence of str, optional
-        Formats of ``valid_from`` and ``valid_until``, as for `ReadOptions`.
-    owner_from_id : bool
-        The default owner is the rule's id instead.
+    The default owner is `owner`, or with `owner_from_id` the rule's id. `date_format` is as for
+    `ReadOptions`, and applies to ``valid_from`` and ``valid_until``.
     """
 
     def __init__(
@@ -129,17 +122,7 @@ class SubscriptionPreparer:
     def prepared(self, item: dict[str, Any], place: str) -> dict[str, Any]:
         """Return a subscription as a row of `FIELDS`.
 
-        Parameters
-        ----------
-        item : dict
-            As `read_item` gives it.
-        place : str
-            Default id.
-
-        Raises
-        ------
-        CallerError
-            The subscription is invalid.
+        `item` is from `read_item`, and `place` is its default id. Raises `CallerError` if it is invalid.
         """
         record = record_of(item if item.get("id") is not None else item | {"id": place}, self._limits)
         written = msgspec.json.encode(item["expr"])
@@ -335,10 +318,8 @@ def prepare_subscriptions(
 
     Parameters
     ----------
-    spark : SparkSession
     paths : sequence of str
         Files, folders or patterns.
-    schema : Schema
     output : str
         Folder; gets ``subscriptions`` and ``rejects``, both Parquet.
     form : str, optional
@@ -351,7 +332,6 @@ def prepare_subscriptions(
         Formats of ``valid_from`` and ``valid_until``, as for `ReadOptions`.
     parameters : mapping, optional
         For templates, as for `ReadOptions`.
-    limits : Limits
     overwrite : bool
         Replace what an earlier run has written.
     inputs_in_result : bool

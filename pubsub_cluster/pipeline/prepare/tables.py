@@ -10,13 +10,12 @@ As in the cluster, one invalid value rejects the whole event. Helper columns hol
 positions (`pipeline.io.positions`). Undeclared attributes are dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
 from operator import or_
 from typing import TypeAlias
 
+from pyspark.errors import AnalysisException
 from pyspark.sql import Column, DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
@@ -54,16 +53,9 @@ Transform: TypeAlias = Callable[[DataFrame], DataFrame]
 def map_columns(mapping: Mapping[str, str]) -> Transform:
     """Return a transform that gives columns the names of attributes.
 
-    Parameters
-    ----------
-    mapping : mapping of str to str
-        New names by old ones. A field of a struct is named by its path, ``payload.user``. Columns that are
-        not named here keep their names.
-
-    Raises
-    ------
-    CallerError
-        (By the transform.) There is no such column, or two would have one name.
+    `mapping` has the new names by the old ones, and other columns keep theirs. A field of a struct is named
+    by its path, ``payload.user``. The transform raises `CallerError` if there is no such column, or two would
+    have one name.
     """
 
     def mapped(raw: DataFrame) -> DataFrame:
@@ -101,7 +93,6 @@ def validate(
     ----------
     schema : Schema
         At least one attribute.
-    limits : Limits
     parse_text : bool
         Parse numbers and booleans from strings, for untyped files.
     keep : sequence of str
@@ -244,3 +235,33 @@ def flat_columns(struct: T.StructType, path: tuple[str, ...] = ()) -> dict[str, 
         else:
             found[".".join(inner)] = (column_named(*inner), field.dataType)
     return found
+
+
+class Output:
+    """The tables `name` and ``rejects`` in a folder. Without `overwrite`, the first must be new."""
+
+    def __init__(self, spark: SparkSession, folder: str, name: str, overwrite: bool) -> None:
+        self.valid, self.rejects = f"{folder}/{name}", f"{folder}/rejects"
+        self._spark, self._mode = spark, "overwrite" if overwrite else "error"
+
+    def write_valid(self, table: DataFrame) -> None:
+        """Write the valid rows, or raise `CallerError`. A retry replaces what the first attempt left."""
+        mode, self._mode = self._mode, "overwrite"
+        try:
+            table.write.mode(mode).parquet(self.valid)
+        except AnalysisException as error:
+            if error.getCondition() != "PATH_ALREADY_EXISTS":
+                raise
+            raise CallerError(
+                "the output exists",
+                seen=self.valid,
+                remedy="Give another --output, or --overwrite to replace it.",
+            ) from None
+
+    def write_rejects(self, table: DataFrame, column: str, has_rows: bool) -> dict[str, int]:
+        """Write the rejects, and return how many have each value of `column`, the most frequent first."""
+        table.write.mode("overwrite").parquet(self.rejects)
+        if not has_rows:
+            return {}
+        counts = self._spark.read.parquet(self.rejects).groupBy(column).count()
+        return {value: count for value, count in counts.orderBy(F.desc("count"), column).collect()}

@@ -1,7 +1,5 @@
 """Reads paths of rules as DataFrames. Executors read tables and lines, and the driver all other files."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -18,13 +16,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.frames import union_of
-from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.reading.columns import (
-    lookalike_notes,
-    marked_as_own,
-    read_columns,
-    with_standard_names,
-)
+from pubsub_cluster.pipeline.io.paths import absolute, escape_existing
 from pubsub_cluster.pipeline.reading.files import RuleFiles, read_as_applied, read_documents
 from pubsub_cluster.pipeline.reading.kinds import (
     COMPRESSED_ENDINGS,
@@ -35,9 +27,16 @@ from pubsub_cluster.pipeline.reading.kinds import (
     kind_of,
 )
 from pubsub_cluster.pipeline.reading.rows import COLUMNS, Row, row_of_line
-from pubsub_cluster.pipeline.reading.tables import spark_schema, standard_table, with_owners
+from pubsub_cluster.pipeline.reading.tables import (
+    lookalike_notes,
+    marked_as_own,
+    read_columns,
+    spark_schema,
+    standard_table,
+    with_owners,
+    with_standard_names,
+)
 from pubsub_cluster.pipeline.spark.features import require_connector
-from pubsub_cluster.pipeline.storage.remote import escape_existing
 from pubsub_cluster.readers.blocks import Note, OnNote
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.rules.parameters import Parameters
@@ -61,7 +60,6 @@ def read_subscriptions(
 
     Parameters
     ----------
-    spark : SparkSession
     paths : sequence of str
         Read as text if the name ends in one of `LINE_ENDINGS` (optionally compressed), as YAML if it
         says so, and otherwise as a table. A local rule folder, rule file of another kind or backup is read

@@ -1,7 +1,5 @@
 """Decides what a path of rules holds. Commands use this before they import Spark."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Sequence
@@ -10,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.pipeline.io.bad_files import plain_path
+from pubsub_cluster.pipeline.io.paths import escape_existing, escape_glob
 from pubsub_cluster.pipeline.storage.files import Location, locate, names_in
-from pubsub_cluster.pipeline.storage.remote import escape_existing, escape_glob
 from pubsub_cluster.readers.formats.json_text import is_documents
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX
 from pubsub_cluster.storage.packed_file import MAGIC

@@ -4,8 +4,6 @@ A stream must often ask whether its rules have changed. So a source that can be 
 (`version_of`), which is cheaper to get than building the rules again.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import itertools
@@ -13,7 +11,7 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeAlias, TypeGuard
+from typing import Any, TypeAlias
 
 import msgspec
 from pyspark.sql import DataFrame, SparkSession
@@ -24,18 +22,22 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.client import Client
 from pubsub_cluster.embedded.engine import PRIVATE_ROWS_MAX, Engine
 from pubsub_cluster.language.record import standard_item
-from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.reading.columns import read_columns, with_standard_names
+from pubsub_cluster.pipeline.io.paths import absolute, escape_glob
 from pubsub_cluster.pipeline.reading.files import RuleFiles, read_as_applied, saved_rules
 from pubsub_cluster.pipeline.reading.frames import read_table
 from pubsub_cluster.pipeline.reading.kinds import Kind, kind_of
 from pubsub_cluster.pipeline.reading.rows import REMOVED_CODE, Row, Rules, row_of_line, with_ids
-from pubsub_cluster.pipeline.reading.tables import standard_rows, with_dialect, with_owners
+from pubsub_cluster.pipeline.reading.tables import (
+    read_columns,
+    standard_rows,
+    with_dialect,
+    with_owners,
+    with_standard_names,
+)
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.failures import job_errors
-from pubsub_cluster.pipeline.spark.features import is_connect
+from pubsub_cluster.pipeline.spark.features import described, is_connect
 from pubsub_cluster.pipeline.storage.files import locate, names_in
-from pubsub_cluster.pipeline.storage.remote import escape_glob
 from pubsub_cluster.storage.layout_folder import CURRENT_FILE, LayoutGeneration, generation_numbers
 
 
@@ -73,11 +75,6 @@ def is_layout(rules: object, spark: SparkSession | None) -> bool:
     return bool(generation_numbers(names)) or names == [CURRENT_FILE]
 
 
-def is_frame(rules: object) -> TypeGuard[DataFrame]:
-    """Return whether `rules` is a DataFrame. Before Spark 4, Connect's is of an unrelated class."""
-    return isinstance(rules, DataFrame) or hasattr(type(rules), "sparkSession")
-
-
 def source_of(rules: RuleSource) -> Followed:
     """Return the source of anything but a layout; one that is in memory or a DataFrame is read now."""
     if isinstance(rules, str | Path):
@@ -86,7 +83,7 @@ def source_of(rules: RuleSource) -> Followed:
         return dataclasses.replace(rules, path=absolute(rules.path))
     if isinstance(rules, RuleTable | RunningCluster):
         return rules
-    if is_frame(rules):
+    if isinstance(rules, DataFrame):
         return _frame_rules(rules)
     if isinstance(rules, Mapping):
         if "expr" in rules:
@@ -135,9 +132,10 @@ def check_empty(source: RuleFiles | RuleTable, spark: SparkSession | None) -> No
     # `table_of` has looked at a path, and a Connect client may not see the server's folders.
     if isinstance(source, RuleFiles) or is_connect(_required(spark)):
         return
-    facts = _required(spark).sql("DESCRIBE TABLE EXTENDED IDENTIFIER(:name)", {"name": source.name}).collect()
-    found = {row["col_name"]: row["data_type"] for row in facts}
-    if "/" in (location := found.get("Location", "")) and found.get("Provider", "").lower() != "jdbc":
+    location, provider = (
+        ["", *described(_required(spark), source.name, one)][-1] for one in ("Location", "Provider")
+    )
+    if "/" in location and provider.lower() != "jdbc":
         if isinstance(place := locate(location, spark), Path) and not place.exists():
             raise StoreError("the folder of the rules' table is missing", seen=location)
         _check_written(names_in(place), location)

@@ -4,11 +4,8 @@ Start with `opening`, which does this once for a batch job. `following` is the e
 changes as small layers, so that an edit does not rebuild the whole layout. `pipeline.reading` reads them.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.pipeline.reading.files import RuleFiles
 from pubsub_cluster.pipeline.reading.sources import RuleSource, RuleTable
-from pubsub_cluster.pipeline.rules.asked_columns import check_rule_columns
-from pubsub_cluster.pipeline.rules.opening import open_rules
+from pubsub_cluster.pipeline.rules.opening import check_rule_columns, open_rules
 
 __all__ = ["RuleFiles", "RuleSource", "RuleTable", "check_rule_columns", "open_rules"]

@@ -1,7 +1,5 @@
 """Reads what a stream needs of a source that may have changed: a cluster's changes, or else all rules."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import time

@@ -5,8 +5,6 @@ records the version of the source that it was built from. So a replay finds the 
 and a restart needs no rebuild, whatever has happened to the source.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from contextlib import suppress
@@ -18,16 +16,16 @@ from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.errors import ClusterError, PubSubError, StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
-from pubsub_cluster.pipeline.building.declared_columns import BARE_WORD
+from pubsub_cluster.pipeline.building.fragments import BARE_WORD
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.layers import LAYERS_MAX, Layers, layers_of
+from pubsub_cluster.pipeline.outputs import check_shared
 from pubsub_cluster.pipeline.reading.files import RuleFiles
 from pubsub_cluster.pipeline.reading.rows import Rules
 from pubsub_cluster.pipeline.reading.sources import Followed, RuleSource, RuleTable, is_layout, source_of
 from pubsub_cluster.pipeline.rules.changes import Form, reading
 from pubsub_cluster.pipeline.rules.generations import VERSION_FACT, Contents, Generations
-from pubsub_cluster.pipeline.rules.layer_store import LayerStore, new_name
-from pubsub_cluster.pipeline.rules.merging import Merges
+from pubsub_cluster.pipeline.rules.layer_store import LayerStore, Merges, new_name
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.failures import job_errors, root_cause
 from pubsub_cluster.pipeline.spark.features import is_connect
@@ -40,13 +38,7 @@ from pubsub_cluster.pipeline.storage.files import (
     spark_path,
 )
 from pubsub_cluster.pipeline.storage.layouts import open_generation
-from pubsub_cluster.pipeline.storage.sharing import check_shared
-from pubsub_cluster.pipeline.streaming.records import (
-    BatchRecord,
-    batch_path,
-    begin_batch,
-    read_batch,
-)
+from pubsub_cluster.pipeline.streaming.records import BatchRecord, batch_path, begin_batch, read_batch
 from pubsub_cluster.storage.layout_folder import CURRENT_FILE, LayoutGeneration
 
 BASE_AGE_S_MAX = 4 * 86_400
@@ -81,7 +73,6 @@ class FollowedSource:
 
     Attributes
     ----------
-    source : Followed
     filters_for_cluster : bool
         The source is a cluster, and so is the output.
     view_session : SparkSession, optional

@@ -4,8 +4,6 @@ A generation has no parts. Its manifest names its layers, and the version of the
 One of 0.3.0 or earlier has all rules in its own parts instead, and serves until the source has been read.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from collections.abc import Collection, Mapping, Sequence

@@ -4,15 +4,16 @@
     layers/NAME/layout/   a layout folder with one generation
 
 Executors compare and build, unless the rules are few or only the driver sees the checkpoint. The first
-layer of a cluster on this host is copied from it (`pipeline.rules.compiled`).
+layer of a cluster on this host is copied from it (`pipeline.rules.compiled`). Layers are merged in the
+background, so that they stay few.
 """
-
-from __future__ import annotations
 
 import contextlib
 import dataclasses
 import itertools
 import logging
+import threading
+import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -24,7 +25,6 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.pipeline.building.job import LayerOptions, build_on_driver, build_on_executors
 from pubsub_cluster.pipeline.layers import LAYER_FACT
-from pubsub_cluster.pipeline.reading.columns import marked_as_own
 from pubsub_cluster.pipeline.reading.rows import (
     COLUMNS,
     REMOVED_CODE,
@@ -33,11 +33,12 @@ from pubsub_cluster.pipeline.reading.rows import (
     Rules,
     rows_of_changes,
 )
-from pubsub_cluster.pipeline.reading.tables import spark_schema
+from pubsub_cluster.pipeline.reading.tables import marked_as_own, spark_schema
 from pubsub_cluster.pipeline.rules import changes
 from pubsub_cluster.pipeline.rules.changes import Form, Reading
-from pubsub_cluster.pipeline.rules.compiled import CompiledRules, NotSharedError
-from pubsub_cluster.pipeline.rules.copying import copy_rules
+from pubsub_cluster.pipeline.rules.compiled import CompiledRules, NotSharedError, copy_rules
+from pubsub_cluster.pipeline.spark.failures import root_cause
+from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.files import (
     Location,
     local_copy,
@@ -54,6 +55,9 @@ COPIED_ROWS_MIN = 2_000
 """The rules of a smaller cluster are compiled in a second, which also gives their warnings."""
 _GROUP_ROWS = 20_000
 log = logging.getLogger("pubsub_cluster.pipeline")
+SIZE_RATIO = 16
+"""A layer is merged with the newer ones unless it is this many times as large as they are."""
+RETRY_S = 60.0
 
 
 class Layer(NamedTuple):
@@ -116,7 +120,10 @@ class LayerStore:
                 return None
             root = self.folder / name / LAYOUT_DIR
             with _writing_rows(self.folder / name / ROWS_DIR) as add:
-                size = copy_rules(rules, self.form, root, self.spark, lambda some: add(rows_of_changes(some)))
+                _, schema, limits = self.form
+                size = copy_rules(
+                    rules, schema, limits, root, self.spark, lambda some: add(rows_of_changes(some))
+                )
         except NotSharedError as reason:
             log.info("the stream compiles the cluster's rules itself: %s", reason)
             remove(self.folder / name)
@@ -213,3 +220,83 @@ def _differences(known: DataFrame, present: DataFrame) -> DataFrame:
     return rows.withColumn("code", F.when(F.col("exists"), F.col("code")).otherwise(REMOVED_CODE)).drop(
         "exists"
     )
+
+
+class _Merge(threading.Thread):
+    """The thread's name is also that of the new layer, and of its group of jobs."""
+
+    def __init__(self, store: LayerStore, layers: Sequence[Layer], is_delta: bool) -> None:
+        super().__init__(name=new_name(), daemon=True)
+        self._store, self.layers, self._is_delta = store, list(layers), is_delta
+        self.outcome: Layer | str = "it was interrupted"
+
+    def run(self) -> None:
+        try:
+            if not is_connect(self._store.spark):
+                self._store.spark.sparkContext.setJobGroup(
+                    self.name, "merging the layers of a stream's rules"
+                )
+            self.outcome = self._store.merged(self.name, self.layers, self._is_delta)
+        except Exception as error:  # the layers still work as they are
+            self.outcome = root_cause(error)
+
+    def cancel(self) -> None:
+        while self.is_alive() and not is_connect(self._store.spark):
+            self._store.spark.sparkContext.cancelJobGroup(self.name)
+            self.join(0.2)
+
+
+class Merges:
+    """The running merges of one stream. Small layers go on being merged while a base is built."""
+
+    def __init__(self) -> None:
+        self._running: list[_Merge] = []
+        self._retry_s = 0.0
+
+    @property
+    def names(self) -> set[str]:
+        """The layers that are being read or written."""
+        return {name for one in self._running for name in (one.name, *[layer.name for layer in one.layers])}
+
+    def fixed_count(self, layers: Sequence[Layer]) -> int:
+        """Return how many of the oldest layers must stay as they are."""
+        return max((at + 1 for at, one in enumerate(layers) if one.name in self.names), default=0)
+
+    def start(
+        self, store: LayerStore, layers: Sequence[Layer], must_wait: bool, takes_all: bool = False
+    ) -> None:
+        """Begin a merge if one is due. With `must_wait`, return only when all have ended."""
+        takes_all &= not self._running
+        closed = layers if takes_all or layers[-1].size >= OPEN_ROWS_MAX else layers[:-1]
+        for at in (
+            range(self.fixed_count(layers), len(closed) - 1) if time.monotonic() >= self._retry_s else ()
+        ):
+            if takes_all or closed[at].size <= SIZE_RATIO * sum(one.size for one in closed[at + 1 :]):
+                own = dataclasses.replace(store, findings=[])
+                if not (must_wait or is_connect(store.spark)):  # Spark would give an earlier job all cores
+                    own.task_count_max = max(store.spark.sparkContext.defaultParallelism // 2, 1)
+                self._running.append(_Merge(own, closed[at:], is_delta=at > 0))
+                self._running[-1].start()
+                break
+        for one in self._running if must_wait else ():
+            one.join()
+
+    def finish(self, layers: Sequence[Layer], notes: list[str]) -> list[Layer]:
+        """Return the layers after the merges that have ended, and note their failures."""
+        layers = list(layers)
+        for one in [one for one in self._running if not one.is_alive()]:
+            self._running.remove(one)
+            if isinstance(one.outcome, str):
+                notes.append(
+                    f"changed rules were not merged into the index, so matching is slower: {one.outcome}"
+                )
+                self._retry_s = time.monotonic() + RETRY_S
+            elif one.layers[0] in layers:  # or all rules were built again meanwhile
+                at = layers.index(one.layers[0])
+                layers[at : at + len(one.layers)] = [one.outcome]
+        return layers
+
+    def cancel(self) -> None:
+        """End all merges."""
+        for one in self._running:
+            one.cancel()

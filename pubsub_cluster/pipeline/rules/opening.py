@@ -5,8 +5,6 @@ temporary folder on the driver. A DataFrame may run at any later time, so that f
 ends.
 """
 
-from __future__ import annotations
-
 import atexit
 import functools
 import os
@@ -14,16 +12,27 @@ import tempfile
 import threading
 import uuid
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from pyspark import TaskContext
-from pyspark.sql import SparkSession
+from pyspark.sql import DataFrame, SparkSession
 
 from pubsub_cluster.base.user_warnings import PubSubWarning, SubscriptionWarning, warn
 from pubsub_cluster.pipeline.building.job import build_on_driver
+from pubsub_cluster.pipeline.reading.files import RuleFiles
 from pubsub_cluster.pipeline.reading.rows import Rules
-from pubsub_cluster.pipeline.reading.sources import RuleSource, is_layout, read_rules, source_of, version_of
+from pubsub_cluster.pipeline.reading.sources import (
+    RuleSource,
+    RuleTable,
+    is_layout,
+    read_rules,
+    source_of,
+    table_of,
+    version_of,
+)
+from pubsub_cluster.pipeline.reading.tables import lookalike_notes, missing_columns, with_standard_names
 from pubsub_cluster.pipeline.storage.cache import HOLD_FILE
 from pubsub_cluster.pipeline.storage.layouts import open_layout
 from pubsub_cluster.storage.layout_folder import LayoutGeneration
@@ -82,3 +91,34 @@ def _scratch() -> tempfile.TemporaryDirectory[str]:
     folder = tempfile.TemporaryDirectory(prefix="pubsub-cluster-rules-", dir=parent or None)
     atexit.register(folder.cleanup)
     return folder
+
+
+def check_rule_columns(rules: RuleSource, spark: SparkSession, ids: bool | None, owners: bool) -> None:
+    """Raise `CallerError` if the rules are a table that lacks the `ids` or `owners` that were asked for.
+
+    `ids` is None if the result has them without being asked, as that of a stream does.
+    """
+    if (columns := _columns(rules, spark)) is None or "expr" not in columns:
+        return
+    asked = [name for name, is_asked in (("id", ids), ("owner", owners)) if is_asked]
+    if missing := [name for name in asked if name not in columns]:
+        options = " and ".join(f"`{name}s` (--{name}s)" for name in missing)
+        raise missing_columns(missing, columns, f" Or do without {options}.")
+    notes = list(lookalike_notes(columns))
+    if ids is None and "id" not in columns:
+        notes.append("The table of rules has no column `id`, so the result's ids are digests of its rows.")
+    if ids is False and not owners and "id" in columns and "handle" not in columns:
+        notes.append("The result's `handle` is not the rules' `id`. To join them, pass `ids=True` (--ids).")
+    for text in notes:
+        warn(text, PubSubWarning, may_raise=False)
+
+
+def _columns(rules: RuleSource, spark: SparkSession) -> list[str] | None:
+    with suppress(Exception):  # reading the rules reports it
+        if isinstance(rules, DataFrame):
+            return with_standard_names(rules).columns
+        if isinstance(rules, str | Path) and not is_layout(rules, spark):
+            rules = RuleFiles(rules)
+        if isinstance(rules, RuleFiles | RuleTable) and (table := table_of(rules, spark)) is not None:
+            return table.columns
+    return None

@@ -4,10 +4,10 @@ An invalid rule matches nothing, which must not pass unnoticed. It becomes a rej
 warning if the job was told to skip such rules, or an error if the output has no place for it.
 """
 
-from __future__ import annotations
-
 import json
+import posixpath
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import pyarrow.parquet as pq
@@ -17,8 +17,10 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.pipeline.building.job import REFUSED_DIR
+from pubsub_cluster.pipeline.directory import name_of
 from pubsub_cluster.pipeline.matching.result_rows import REJECT_COLUMN
-from pubsub_cluster.pipeline.storage.files import local_copy, locate
+from pubsub_cluster.pipeline.storage.files import Location, load_json, local_copy, locate, store_json
+from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 from pubsub_cluster.storage.layout_folder import LayoutGeneration
 
 SHOWN_MAX = 10
@@ -91,3 +93,24 @@ def reject_rows(
         [T.StructField(one.name, one.dataType, True, one.metadata) for one in result_type]
     )
     return spark.createDataFrame(rows, nullable).coalesce(1)
+
+
+def newly_invalid(invalid: Sequence[InvalidRule], checkpoint: Location, batch_id: int) -> list[InvalidRule]:
+    """Return the rules whose problem the micro-batch before did not have. A replay gets the same.
+
+    ``invalid.json`` in the checkpoint maps a hash of each problem to the micro-batch that reported it.
+    """
+    path, known = checkpoint / RECORDS_DIR / "invalid.json", dict[str, int]()
+    with suppress(FileNotFoundError):
+        known = load_json(path)
+    names = list(map(_name, invalid))
+    # A stream that went back after damage has later numbers.
+    first = {name: min(known.get(name, batch_id), batch_id) for name in names}
+    if first != known:
+        store_json(path, first)
+    return [rule for rule, name in zip(invalid, names, strict=True) if first[name] == batch_id]
+
+
+def _name(rule: InvalidRule) -> str:
+    """The folder may be a temporary copy of a remote one."""
+    return f"{name_of(repr((rule.id, rule.owner, rule.message, posixpath.basename(rule.file or '')))):x}"

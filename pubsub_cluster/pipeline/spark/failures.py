@@ -1,7 +1,5 @@
 """Reduces Spark's combined Python and Java tracebacks to their cause."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

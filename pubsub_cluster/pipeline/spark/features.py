@@ -1,7 +1,5 @@
 """What a Spark session can do: its connectors, and its access to the JVM and to local files."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from pubsub_cluster.base.errors import CallerError
@@ -31,3 +29,9 @@ def is_connect(spark: SparkSession) -> bool:
 def is_local(spark: SparkSession) -> bool:
     """Return whether all tasks are known to run on this machine, with its files."""
     return not is_connect(spark) and str(spark.sparkContext.master).partition("[")[0] == "local"
+
+
+def described(spark: SparkSession, table: str, fact: str) -> list[str]:
+    """Return the values of a fact about a table in the catalog. A column of that name comes first."""
+    rows = spark.sql("DESCRIBE TABLE EXTENDED IDENTIFIER(:name)", {"name": table}).collect()
+    return [row["data_type"] for row in rows if row["col_name"] == fact]

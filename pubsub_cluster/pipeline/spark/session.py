@@ -3,8 +3,6 @@
 The other pipeline modules never create a session.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil
@@ -82,17 +80,8 @@ def get_session(
 def local_session(cores: int | None = None, **options: str) -> SparkSession:
     """Start Spark in a JVM of this process; nothing but this process may use it.
 
-    Parameters
-    ----------
-    cores : int, optional
-        Tasks at a time; as many as the machine has cores by default.
-    **options : str
-        Further settings of Spark, with ``__`` for a dot.
-
-    Raises
-    ------
-    StartError
-        There is no Java that this Spark supports.
+    It runs `cores` tasks at a time, by default one for each of the machine's. `options` are further settings
+    of Spark, with ``__`` for a dot. Raises `StartError` if there is no Java that this Spark supports.
     """
     builder = SparkSession.builder.master(f"local[{cores or '*'},{TASK_FAILURES_MAX}]").appName(
         "pubsub-cluster"

@@ -1,7 +1,5 @@
 """JVM options for a local command on little data, which ends before optimised code would pay for itself."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping

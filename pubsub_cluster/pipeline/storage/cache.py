@@ -4,8 +4,6 @@ An entry, ``CACHE/layouts/KEY/``, has the structure of a layout folder. One proc
 others wait, and a file is verified each time it is handed out.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterator

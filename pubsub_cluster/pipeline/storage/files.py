@@ -1,7 +1,5 @@
 """The driver's file operations, alike for local paths and URIs."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
@@ -14,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 import orjson
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.pipeline.io.paths import absolute, has_scheme, local_path
+from pubsub_cluster.pipeline.io.paths import absolute, escape_glob, has_scheme, local_path
 from pubsub_cluster.pipeline.spark.features import is_connect
-from pubsub_cluster.pipeline.storage.remote import ConnectPath, RemotePath, escape_glob
+from pubsub_cluster.pipeline.storage.remote import ConnectPath, RemotePath
 from pubsub_cluster.protocol.paths import make_directory
 from pubsub_cluster.system.syncing import Syncer
 

@@ -1,7 +1,5 @@
 """Paths on Spark's file systems, used on the driver with the session's settings and credentials."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable, Iterator
@@ -12,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import unquote, urlsplit
 
 from pubsub_cluster.base.errors import CallerError, StoreError
-from pubsub_cluster.pipeline.io.paths import local_path
+from pubsub_cluster.pipeline.io.paths import escape_glob
 from pubsub_cluster.pipeline.spark.failures import root_cause
 
 if TYPE_CHECKING:
@@ -34,16 +32,6 @@ def _read_latest[T](read: Callable[[], T]) -> T:
             if not _REPLACED.search(str(error.seen)):
                 raise
     return read()
-
-
-def escape_glob(path: object) -> str:
-    """Return a path in a form that Spark's readers do not expand."""
-    return re.sub(r"[\\*?\[\]{}]", r"\\\g<0>", str(path))
-
-
-def escape_existing(path: str) -> str:
-    """Return a path or pattern for Spark's readers. What exists locally under this name is no pattern."""
-    return escape_glob(path) if (local := local_path(path)) is not None and local.exists() else path
 
 
 @dataclass(frozen=True)

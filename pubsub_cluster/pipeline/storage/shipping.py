@@ -6,8 +6,6 @@ are released when no job refers to them, which a stream with many generations ne
 broadcasts and sends artifacts instead.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Iterator
@@ -52,10 +50,8 @@ class Selection(NamedTuple):
     ----------
     root : str
         The layout folder on the driver.
-    generation : int
     made_ns : int
         Modification time of the manifest, to distinguish a folder that was deleted and rebuilt.
-    parts : tuple of int
     shipment : Shipment or None
         None if workers read `root` themselves.
     deltas : tuple of (Selection, int)

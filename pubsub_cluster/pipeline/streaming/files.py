@@ -4,8 +4,6 @@ Spark's own streaming readers need the columns in advance and end the stream at 
 records the files of each micro-batch, so a replay gets the same ones.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import posixpath
@@ -30,12 +28,12 @@ from pubsub_cluster.pipeline.io.listing import (
     named_formats,
     skipping_bad_files,
 )
+from pubsub_cluster.pipeline.io.paths import escape_existing
 from pubsub_cluster.pipeline.io.positions import FILE
 from pubsub_cluster.pipeline.matching.documents import with_members
 from pubsub_cluster.pipeline.matching.feeds import EventInput, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.storage.files import Location, load_json, store_json
-from pubsub_cluster.pipeline.storage.remote import escape_existing
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 from pubsub_cluster.readers.partitions import partition_types, partition_value
 
@@ -140,15 +138,11 @@ class WatchedFolder(NamedTuple):
         with contextlib.suppress(FileNotFoundError):
             return str(load_json(path)["kind"])
         kind = _id_kind(spark, batch, needs)
-        if kind is None and self != UNKNOWN_FOLDER and (existing := self.existing(spark)).files:
+        if kind is None and (existing := self.existing(spark)).files:
             kind = _id_kind(spark, existing, needs)
         kind = kind or "string"  # text can hold whatever comes later
         store_json(path, {"kind": kind})
         return kind
-
-
-UNKNOWN_FOLDER = WatchedFolder("/", "parquet")
-"""For a caller's own stream of Parquet paths."""
 
 
 def sampled_input(spark: SparkSession, listing: Listing, needs: Needs) -> EventInput:

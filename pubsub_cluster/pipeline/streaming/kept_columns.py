@@ -5,15 +5,13 @@ fixes the types, in ``CHECKPOINT/pubsub_cluster/kept.json``. They cannot be wide
 no Parquet table that has integers in one file and doubles in another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pyspark.sql import Column, DataFrame
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.pipeline.io.positions import column_named
+from pubsub_cluster.pipeline.io.positions import column_named, quoted
 from pubsub_cluster.pipeline.storage.files import Location, load_json, store_json
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 
@@ -74,11 +72,10 @@ def _converted(name: str, own: T.DataType, kind: T.DataType) -> tuple[Column, Co
         document = F.concat(F.lit('{"value":'), text, F.lit("}"))
         parsed = F.from_json(document, wrapper, {"columnNameOfCorruptRecord": "unread"})
         return parsed["value"], parsed["unread"].isNull()
-    quoted = "`" + name.replace("`", "``") + "`"
     if any(isinstance(own, family) and isinstance(kind, family) for family in (T.NumericType, _TIMES)):
-        cast = f"try_cast({quoted} AS {kind.simpleString()})"  # alone, it would turn 19.99 into 19
-        return F.expr(cast), F.expr(f"try_cast({cast} AS {own.simpleString()}) <=> {quoted}")
-    value = F.expr(f"try_cast(cast({quoted} AS string) AS {kind.simpleString()})")
+        cast = f"try_cast({quoted(name)} AS {kind.simpleString()})"  # alone, it would turn 19.99 into 19
+        return F.expr(cast), F.expr(f"try_cast({cast} AS {own.simpleString()}) <=> {quoted(name)}")
+    value = F.expr(f"try_cast(cast({quoted(name)} AS string) AS {kind.simpleString()})")
     return value, value.isNotNull()
 
 

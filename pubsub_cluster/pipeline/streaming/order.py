@@ -1,7 +1,5 @@
 """Says whether the events of a stream have an order, which keyed alerts depend on."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from pyspark.sql import Column, DataFrame

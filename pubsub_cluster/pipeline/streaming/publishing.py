@@ -11,8 +11,7 @@ Events that violate the schema are refused individually. A quota is no reason to
 waits for it, and fails if one batch alone waits beyond the timeout.
 """
 
-from __future__ import annotations
-
+import base64
 import hashlib
 from collections import deque
 from collections.abc import Iterable, Iterator
@@ -23,7 +22,6 @@ import pyarrow as pa
 
 from pubsub_cluster.base.errors import LimitError, PubSubError, QuotaError
 from pubsub_cluster.pipeline.matching.events import json_payload
-from pubsub_cluster.pipeline.streaming.client_form import rows_for_cluster
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import slice_payload
 
@@ -70,13 +68,8 @@ class WriteOptions(NamedTuple):
 class PublishSummary:
     """The outcome of publishing one task's rows.
 
-    Attributes
-    ----------
-    events, matches, refused : int
-    named : list of str
-        The first refused events, with their errors.
-    digest : str
-        A hash of the rows and all before them.
+    `named` has the first refused events with their errors. `digest` is a hash of the rows and all before
+    them.
     """
 
     events: int = 0
@@ -130,20 +123,9 @@ def publish_rows(
 ) -> PublishSummary:
     """Publish record batches.
 
-    Parameters
-    ----------
-    client : Publisher
-    batches : iterable of pyarrow.RecordBatch or EncodedRows
-    options : WriteOptions
-    prefix : str
-        Prefix of the batch ids.
-    after : str
-        What these rows follow, such as the previous call's `PublishSummary.digest`.
-
-    Raises
-    ------
-    PubSubError
-        A batch as a whole cannot be published for another reason than its size, such as a lasting quota.
+    Their batch ids begin with `prefix`. `after` is what these rows follow, such as the previous call's
+    `PublishSummary.digest`. Raises `PubSubError` if a batch as a whole cannot be published for another reason
+    than its size, such as a lasting quota.
     """
     done = PublishSummary(digest=repr((after, options.json, options.event_id, options.send_event_id)))
     fresh = _pieces(batches, done.digest)
@@ -237,3 +219,20 @@ def _name_of(piece: pa.RecordBatch, at: int, first: int, event_id: str | None) -
     if isinstance(piece, EncodedRows):
         return str(piece.ids[at].as_py())
     return f"row {first + at}" if event_id is None else str(piece.column(event_id)[at].as_py())
+
+
+def rows_for_cluster(rows: pa.RecordBatch) -> pa.RecordBatch:
+    """Return rows with their binary columns as Base64, because no event can hold bytes."""
+    if not any(map(_is_binary, rows.schema.types)):
+        return rows
+    columns = [_base64(one) if _is_binary(one.type) else one for one in rows.columns]
+    return pa.RecordBatch.from_arrays(columns, rows.schema.names)
+
+
+def _is_binary(kind: pa.DataType) -> bool:
+    return bool(pa.types.is_binary(kind) or pa.types.is_large_binary(kind))
+
+
+def _base64(values: pa.Array) -> pa.Array:
+    texts = [None if one is None else base64.b64encode(one).decode() for one in values.to_pylist()]
+    return pa.array(texts, pa.string())

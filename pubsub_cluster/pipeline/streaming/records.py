@@ -8,8 +8,6 @@ both are written durably before matching, to files such as::
 The outcome is added afterwards for progress reporting.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.errors import StoreError
@@ -101,21 +99,8 @@ def begin_batch(
 ) -> tuple[BatchRecord, LayoutGeneration]:
     """Return a micro-batch's record and generation; a new batch records the active generation.
 
-    Parameters
-    ----------
-    checkpoint : Location
-    batch_id : int
-    layout : Location
-        The layout folder.
-    at_us : int
-        Time of acceptance of a batch that is new.
-    number : int, optional
-        The generation for a new batch, instead of the active one.
-
-    Raises
-    ------
-    StoreError
-        The layout or the recorded generation is missing, or the record is damaged.
+    A new batch gets the time `at_us`, and the generation `number` if that is given. Raises `StoreError` if
+    the layout folder or the recorded generation is missing, or the record is damaged.
     """
     record = read_batch(checkpoint, batch_id)
     if record is None:
@@ -148,10 +133,7 @@ def begin_batch(
 class FinishedBatches:
     """Polls a checkpoint for newly finished micro-batches.
 
-    Parameters
-    ----------
-    checkpoint : Location
-        Batches that had already finished are not reported unless they are replayed.
+    Batches that had already finished are not reported unless they are replayed.
     """
 
     def __init__(self, checkpoint: Location) -> None:

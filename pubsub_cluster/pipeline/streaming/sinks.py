@@ -5,8 +5,6 @@ folders and Delta tables use that id to take the rows only once; other outputs m
 checks the output before the stream starts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -24,13 +22,12 @@ from pubsub_cluster.pipeline.matching.result_rows import (
     TALLY_COLUMN,
 )
 from pubsub_cluster.pipeline.output_kinds import CHECKPOINT, MATCHES
-from pubsub_cluster.pipeline.outputs import check_output, inputs_of
+from pubsub_cluster.pipeline.outputs import check_output, check_shared, inputs_of
 from pubsub_cluster.pipeline.results import matches, replace_result, summarise, with_outcome
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
-from pubsub_cluster.pipeline.spark.features import require_connector
+from pubsub_cluster.pipeline.spark.features import described, require_connector
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, names_in, syncer
 from pubsub_cluster.pipeline.storage.remote import ConnectPath
-from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.pipeline.streaming.kafka import (
     REJECTS_TOPIC_SUFFIX,
     is_kafka,
@@ -123,23 +120,17 @@ def _append_to_table(
     def write(result: DataFrame) -> None:
         writer, spark = _appending(result, batch_id, checkpoint), result.sparkSession
         if spark.catalog.tableExists(name):  # Spark would take its default format, and refuse the mismatch
-            providers = _described(spark, name, "Provider")
+            providers = described(spark, name, "Provider")
             partitions = [one.name for one in spark.catalog.listColumns(name) if one.isPartition]
             writer = writer.format(providers[-1]) if providers else writer
             writer = writer.partitionBy(*partitions) if partitions else writer
         writer.saveAsTable(name)
         if name not in syncers:  # only now the table is sure to exist
-            places = [one for one in _described(spark, name, "Location") if one.startswith("file:")]
+            places = [one for one in described(spark, name, "Location") if one.startswith("file:")]
             syncers[name] = syncer(locate_table(places[-1], spark)) if places else lambda: None
         syncers[name]()
 
     return _match_then(write, result)
-
-
-def _described(spark: SparkSession, table: str, fact: str) -> list[str]:
-    """Return the values of a fact about a table. A column of that name comes first."""
-    rows = spark.sql("DESCRIBE TABLE EXTENDED IDENTIFIER(:name)", {"name": table}).collect()
-    return [row["data_type"] for row in rows if row["col_name"] == fact]
 
 
 def _appending(result: DataFrame, batch_id: int, checkpoint: Location) -> DataFrameWriter:
@@ -155,7 +146,7 @@ def _call(
 
 
 def _summarise_only(result: DataFrame, batch_id: int, _: Location) -> dict[str, Any]:
-    """Compute the result, whose tasks publish the events themselves (`pipeline.streaming.forwarding`)."""
+    """Compute the result, whose tasks publish the events themselves (`pipeline.streaming.scale_out`)."""
     return _match_then(lambda rows: None, result)
 
 

@@ -8,8 +8,6 @@ A micro-batch interrupted by a stop is lost, because it existed only in memory. 
 by one row with the count in ``dropped`` and no event.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Iterator
@@ -31,11 +29,7 @@ Row = tuple[Any, ...]
 class NotificationReader(SimpleDataSourceStreamReader):
     """The stream reader; its offset is the number of notifications consumed.
 
-    Parameters
-    ----------
-    owner : str
-    client : dict
-        Arguments of `Client`.
+    `client` has the arguments of `Client`.
     """
 
     def __init__(self, owner: str, client: dict[str, Any]) -> None:
@@ -67,10 +61,7 @@ class NotificationReader(SimpleDataSourceStreamReader):
 class BackgroundListener:
     """Queues notifications from a daemon thread with its own client.
 
-    Raises
-    ------
-    PubSubError
-        The cluster does not answer, or refuses the listener.
+    Raises `PubSubError` if the cluster does not answer, or refuses the listener.
     """
 
     def __init__(self, owner: str, client: dict[str, Any]) -> None:

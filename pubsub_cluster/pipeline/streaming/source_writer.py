@@ -7,19 +7,13 @@ If events are refused, a batch job publishes the rest and then fails, unless ``r
 logs them, since it could not get past a failed micro-batch.
 """
 
-from __future__ import annotations
-
 import logging
 import uuid
 from collections.abc import Iterable, Iterator
 
 import pyarrow as pa
 from pyspark import TaskContext
-from pyspark.sql.datasource import (
-    DataSourceArrowWriter,
-    DataSourceStreamArrowWriter,
-    WriterCommitMessage,
-)
+from pyspark.sql.datasource import DataSourceArrowWriter, DataSourceStreamArrowWriter, WriterCommitMessage
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.client import Client

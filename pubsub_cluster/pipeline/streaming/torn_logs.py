@@ -5,8 +5,6 @@ For micro-batch N, Spark adds to ``sources``, writes ``offsets/N``, calls the st
 last commit can be torn, and the files of a micro-batch without a record. Any other damage is refused.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import struct

@@ -4,13 +4,14 @@ For example, an empty array is not null for Spark, and ``day + 1`` is the next d
 to a column's type raises `Misfit` with the reason, instead of silently matching nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta, tzinfo
 from functools import partial
 from typing import Any, Final
+
+import numpy as np
 
 from pubsub_cluster.base.errors import DomainError
 from pubsub_cluster.language.expression import (
@@ -46,7 +47,14 @@ from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.spellings import NUMBER_END
 from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US, YEAR_US
 from pubsub_cluster.language.syntax.text_lexer import cited
-from pubsub_cluster.language.timestamps import DAY_US, timestamp_us
+from pubsub_cluster.language.timestamps import (
+    DAY_US,
+    EPOCH,
+    datetime_us,
+    read_time,
+    timestamp_us,
+    wall_clock_us,
+)
 from pubsub_cluster.pipeline.matching.column_types import (
     TIMES,
     UNTYPED,
@@ -56,7 +64,6 @@ from pubsub_cluster.pipeline.matching.column_types import (
     time_zone,
 )
 from pubsub_cluster.pipeline.matching.flattening import needs_lost
-from pubsub_cluster.pipeline.typed.times import time_constant
 
 _TYPED_TIME: Final = re.compile(r"""TIMESTAMP\s*\\?['"]([^'"\\]*)""", re.IGNORECASE)
 _TYPED_DATE: Final = re.compile(r"""DATE\s*\\?['"](\d{4}-\d\d-\d\d)\\?['"]""", re.IGNORECASE)
@@ -79,6 +86,8 @@ _REMEDIES: Final = {
     "an interval to seconds, and a place to columns of latitude and longitude.",
     **dict.fromkeys(TIMES, "Compare it with a date or time, such as '2026-01-31' or '2026-01-31 09:30:00'."),
 }
+_FIRST_US, _LAST_US = (datetime_us(one.replace(tzinfo=UTC)) for one in (datetime.min, datetime.max))
+_SHORT_DATE = re.compile(r"(\d{4})(?:-(\d\d?)(?:-(\d\d?)([Tt ].*)?)?)?", re.ASCII)
 
 
 class Misfit(DomainError):
@@ -97,7 +106,7 @@ class Binder:
     declarations : dict of str to Attribute or None
         How the rewritten rule needs the attributes that may hold times to be declared; None for not at all.
     local_times : set of str
-        The attributes that it needs to see with offsets (`pipeline.matching.local_times`).
+        The attributes that it needs to see with offsets (`pipeline.typed.binding`).
     """
 
     def __init__(self, columns: ColumnTypes, schema: Schema) -> None:
@@ -454,3 +463,34 @@ def _shown(constant: Any) -> str:
     if type(constant) is str:
         return "the text " + cited(constant, "'")
     return str(constant).upper() if type(constant) is bool else f"the number {constant}"
+
+
+def time_constant(text: str, family: Family, zone: tzinfo, is_cast: bool) -> str | None:
+    """Return a constant as ISO text that needs no time zone to be read; None if it is no date or time.
+
+    Spark casts a plain string to the type of its column (`is_cast`), so a date column ignores a time of day.
+    """
+    spelt = text.strip()
+    if read_time(spelt) is None and (found := _SHORT_DATE.fullmatch(spelt)):
+        spelt = f"{found[1]}-{found[2] or 1:0>2}-{found[3] or 1:0>2}{found[4] or ''}"
+    if (time := read_time(spelt)) is None:
+        return None
+    if family is Family.DATE and (is_cast or time.clock_us is None):
+        return str(np.datetime64(time.day, "D"))
+    written_us, has_offset = time.instant_us(), time.offset_us is not None
+    if reading_of(text, False) is Reading.TIME and (zone is UTC or has_offset == (family is Family.INSTANT)):
+        return text
+    if family is Family.INSTANT:
+        return _iso(written_us if has_offset else wall_clock_us(written_us, zone)) + "Z"
+    return _iso(written_us + _offset_us(written_us, zone) * has_offset)
+
+
+def _offset_us(instant_us: int, zone: tzinfo) -> int:
+    inside_us = min(max(instant_us, _FIRST_US + DAY_US), _LAST_US - DAY_US)
+    offset = (EPOCH + timedelta(microseconds=inside_us)).astimezone(zone).utcoffset() or timedelta()
+    return offset // timedelta(microseconds=1)
+
+
+def _iso(time_us: int) -> str:
+    """A zone can move 9999-12-31 23:59:59 beyond what ISO text can say. The events' texts end there too."""
+    return str(np.datetime64(min(time_us, _LAST_US), "us"))

@@ -4,8 +4,6 @@ Each stored layer is followed by its typed layers, which replace or remove rules
 So a stream binds only the rules that have changed, and its checkpoint does not depend on the columns.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import shutil
@@ -25,13 +23,12 @@ from pubsub_cluster.language.schema import Attribute, Schema
 from pubsub_cluster.language.subscription import ExpressionReader, decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
-from pubsub_cluster.pipeline.building.declared_columns import column_linter
+from pubsub_cluster.pipeline.building.fragments import column_linter
 from pubsub_cluster.pipeline.directory import NO_ROW, REMOVED, map_directory, name_of
 from pubsub_cluster.pipeline.layers import ADDED_FACT, LAYER_FACT, Layers, is_absent
 from pubsub_cluster.pipeline.matching.column_types import ColumnTypes
 from pubsub_cluster.pipeline.matching.local_times import LOCAL_TIMES_FACT
-from pubsub_cluster.pipeline.reading.cells import expression_bytes
-from pubsub_cluster.pipeline.reading.rows import Rules, rows_of_changes
+from pubsub_cluster.pipeline.reading.rows import Rules, expression_bytes, rows_of_changes
 from pubsub_cluster.pipeline.rules.opening import PRIVATE_FACT, build_private
 from pubsub_cluster.pipeline.rules.problems import InvalidRule, refused_rows
 from pubsub_cluster.pipeline.storage.layouts import release, stored_changes
@@ -127,10 +124,8 @@ def _typed(
         facts |= {LOCAL_TIMES_FACT: [columns.zone, *names]} if names else {}
         schema = dataclasses.replace(layout.schema, attributes=attributes)
         layouts.append(build_private(Rules(rows, schema, limits), facts, is_delta=True)[0])
-    misfits, ids = (
-        [row for one in layouts for row in refused_rows(one, spark)],
-        {row["id"] for row in admitted},
-    )
+    misfits = [row for one in layouts for row in refused_rows(one, spark)]
+    ids = {row["id"] for row in admitted}
     remaining = [row for row in refused if row["id"] not in ids]
     return _Typed(layouts, list(map(InvalidRule.of, misfits)), list(map(InvalidRule.of, remaining)))
 

@@ -4,8 +4,6 @@ It looks at each distinct predicate, mostly with array operations. A rule that i
 costs the time to parse it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np
@@ -61,12 +59,8 @@ def suspect_rows(
     is_renamed = np.array(
         [*(is_replaced(name, columns, schema) or columns.lacks(source_name(name)) for name in names), False]
     )
-    own, other, kind = (
-        expected[table.predicate_attribute],
-        expected[table.predicate_other],
-        table.predicate_kind,
-    )
-
+    own, other = expected[table.predicate_attribute], expected[table.predicate_other]
+    kind = table.predicate_kind
     is_suspect = (own != _ANY_KIND) & (own != _value_kinds(catalogue)) & (kind != PredicateKind.EXISTS)
     is_suspect |= is_object[table.predicate_attribute]
     is_numeric = (own == ValueKind.NUMBER) & (other == ValueKind.NUMBER)
@@ -118,10 +112,8 @@ def _value_kinds(catalogue: CatalogueReader) -> npt.NDArray[np.int8]:
     kinds = np.where(table.predicate_kind == PredicateKind.TEXT, ValueKind.TEXT, table.predicate_value_kind)
     sets = np.flatnonzero((table.predicate_kind == PredicateKind.SET) & (table.predicate_constant_count > 0))
     starts = table.predicate_constant_start[sets]  # the members are sorted by kind
-    first, last = (
-        table.constant_kind[starts],
-        table.constant_kind[starts + table.predicate_constant_count[sets] - 1],
-    )
+    first = table.constant_kind[starts]
+    last = table.constant_kind[starts + table.predicate_constant_count[sets] - 1]
     kinds[sets] = np.where(first == last, first, ATTRIBUTE_KIND)
     return kinds.astype(np.int8)
 

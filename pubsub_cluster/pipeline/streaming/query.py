@@ -1,18 +1,25 @@
-"""Ends what runs beside a query when that ends, whether it is stopped, fails or has read everything."""
+"""The query that `match_stream` returns. It ends what runs beside it, and reports each micro-batch's counts.
 
-from __future__ import annotations
+Spark observes only the plan before ``foreachBatch``, and matching happens inside it. So the counts come from
+the micro-batch's record, which is complete before Spark reports the progress.
+"""
 
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
+from pyspark.sql import Row, SparkSession
 from pyspark.sql.streaming.query import StreamingQuery
 
 from pubsub_cluster.pipeline.spark.failures import jvm_errors
-from pubsub_cluster.pipeline.streaming.metrics import METRICS_NAME
+from pubsub_cluster.pipeline.storage.files import locate_table
+from pubsub_cluster.pipeline.streaming.records import read_batch
 
 POLL_S = 1.0
+METRICS_NAME = "pubsub_cluster"
+_OF_EVENTS = ("events", "matches", "rejected_rows")
 
 
 class ClosingQuery(StreamingQuery):
@@ -86,3 +93,34 @@ class ClosingQuery(StreamingQuery):
                     return
                 self._close()
             self._closed.set()
+
+
+def stream_metrics(session: SparkSession, checkpoint: str | Path, progress: Any) -> Row | None:
+    """Return the counts for one progress report of `match_stream`.
+
+    Parameters
+    ----------
+    session : SparkSession
+    checkpoint : path or URI
+        That of the stream.
+    progress : StreamingQueryProgress or dict
+        The ``progress`` of a listener's event, or the query's ``lastProgress``.
+
+    Returns
+    -------
+    Row or None
+        The ``events``, ``matches`` and ``rejected_rows`` of the micro-batch, the ``late_events`` among
+        those rejected, and the number of ``invalid_rules``. The report of an idle stream has zeros, and the
+        last number of invalid rules. None before the first micro-batch, and after 1,000 further ones.
+    """
+    fields = (
+        progress
+        if isinstance(progress, dict)
+        else {"batchId": progress.batchId, "durationMs": progress.durationMs}
+    )
+    has_run = "addBatch" in fields["durationMs"]  # an idle stream reports the id of its next micro-batch
+    record = read_batch(locate_table(checkpoint, session), fields["batchId"] - (not has_run))
+    if record is None:
+        return None
+    counts = {name: getattr(record, name) * has_run for name in _OF_EVENTS}
+    return Row(**counts, invalid_rules=record.invalid_rules, late_events=(record.late_events or 0) * has_run)
