@@ -178,10 +178,8 @@ def _of_text(
     if domain in _LISTED:
         return CheckedColumn(F.when(raw.isin(*messages.texts), raw), reason)
     if domain is DomainKind.TIMESTAMP:
-        # `CsvTable` has turned the times of a CSV file into microseconds.
-        return CheckedColumn(
-            F.timestamp_micros(raw.try_cast("long") if parse_text else _timestamp_us(raw)), reason
-        )
+        micros = F.coalesce(raw.try_cast("long"), _timestamp_us(raw)) if parse_text else _timestamp_us(raw)
+        return CheckedColumn(F.timestamp_micros(micros), reason)
     return _parsed(raw, domain, messages, reason) if parse_text else None
 
 
