@@ -137,15 +137,16 @@ def test_kafka_to_kafka_resumes_from_a_checkpoint_on_s3(driver, kafka):
         "in", [b'{"event_id": 1, "to": {"country": "DE"}}', None, b"\xff", b'{"to": {"country": "DE"}}']
     )
     assert "read its own output" in driver.pipeline(command.replace("/in ", "/in,out ") + "out", 1)
-    assert "0: 3 events, 2 rejected, 1 match" in driver.pipeline(command + "out", 1)
+    assert "0: 3 events, 1 rejected, 2 matches" in driver.pipeline(command + "out", 1)
     write_folder(driver.folder / "rules", [{"id": "fr", "expr": "to.country = 'FR'"}])
     kafka.produce("in", [b'{"to": {"country": "FR"}}'])
     driver.pipeline(command + "out --event-id ''")
     assert [(one.key(), json.loads(one.value())) for one in kafka.messages("out")] == [
         (b"1", {"event_id": "1", "handle": 1, "id": "de", "batch_id": 0}),
+        (None, {"handle": 1, "id": "de", "batch_id": 0}),
         (b"in/0/4", {"event_id": "in/0/4", "handle": 1, "id": "fr", "batch_id": 1}),
     ]
-    assert sum(json.loads(one.value())["rows"] for one in kafka.messages("out.rejects")) == 2
+    assert sum(json.loads(one.value())["rows"] for one in kafka.messages("out.rejects")) == 1
     assert not (driver.folder / "s3a:").exists()
 
 
@@ -160,6 +161,7 @@ def test_guide_examples_run(driver, s3, kafka, tmp_path):
     pages = (
         before("guides/spark", "Alerts"),
         *re.findall(r"(?ms)^### Backtests$.*?(?=^#)", section("guides/spark", "Alerts")),
+        section("guides/spark", "Very many rules"),
         section("guides/spark", "Running on your own Spark"),
         section("guides/spark", "Spark in front of a cluster"),
     )  # `test_spark_alerts` runs the keyed streams
@@ -173,7 +175,9 @@ def test_guide_examples_run(driver, s3, kafka, tmp_path):
             for command in re.findall(r"^pubsub-cluster pipeline (.*)", block, re.M):
                 if not re.search("--cluster|^pack", command):  # those name other hosts
                     driver.pipeline(command)
-    tables = [pq.read_table(driver.folder / name) for name in ("matches", "streamed")]
+    tables = [pq.read_table(driver.folder / name) for name in ("found", "streamed", "matches")]
     tables.append(pq.read_table("lake/matches", filesystem=s3.files))
-    first, *others = (sorted((row["event_id"], row["id"]) for row in table.to_pylist()) for table in tables)
-    assert first and others == [first, first]
+    found, streamed, local, remote = (
+        sorted((str(row["event_id"]), row["id"]) for row in table.to_pylist()) for table in tables
+    )
+    assert found == streamed == [("2", "big")] and local == remote != []
