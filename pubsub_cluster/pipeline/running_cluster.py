@@ -1,5 +1,7 @@
 """Names a running cluster, so that a Spark job can follow its rules or publish to it."""
 
+from __future__ import annotations
+
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

@@ -3,6 +3,8 @@
 A command checks them before it looks for Spark, so this module imports pyspark only to run a job.
 """
 
+from __future__ import annotations
+
 import time
 from collections.abc import Callable, Collection
 from datetime import datetime

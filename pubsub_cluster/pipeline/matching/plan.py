@@ -5,6 +5,8 @@ Otherwise parts are split into bundles that fit, and events are read or shuffled
 subscription is in one part, so results are simply concatenated.
 """
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING, NamedTuple
 
 from pubsub_cluster.base.errors import LimitError

@@ -1,5 +1,7 @@
 """The columns of a matching result, and the Arrow batches in which workers return its rows."""
 
+from __future__ import annotations
+
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 

@@ -4,6 +4,8 @@ Only the change files have metadata, and executors get only the parts. So the dr
 with the tasks.
 """
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np

@@ -5,6 +5,8 @@ the job unless it is ``strict``. Small result batches are joined, because Spark 
 batch.
 """
 
+from __future__ import annotations
+
 import contextlib
 import itertools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping

@@ -4,6 +4,8 @@ It uses the readers of ``apply`` and `Engine.load`, so a Spark job understands t
 an engine. Declarations of queues are ignored, because queues belong to a cluster.
 """
 
+from __future__ import annotations
+
 import io
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,5 +1,7 @@
 """Decides what a path of rules holds. Commands use this before they import Spark."""
 
+from __future__ import annotations
+
 import enum
 import re
 from collections.abc import Sequence

@@ -1,5 +1,7 @@
 """What a Spark session can do: its connectors, and its access to the JVM and to local files."""
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING
 
 from pubsub_cluster.base.errors import CallerError

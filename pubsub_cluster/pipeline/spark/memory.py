@@ -1,5 +1,7 @@
 """How much memory an executor has for its Python workers, which map the layouts."""
 
+from __future__ import annotations
+
 import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING

@@ -1,5 +1,7 @@
 """The driver's file operations, alike for local paths and URIs."""
 
+from __future__ import annotations
+
 import contextlib
 import os
 import re

@@ -4,6 +4,8 @@ A folder behind a URI is copied into the driver's cache, and one of another rele
 way, planning sees local files of the current format.
 """
 
+from __future__ import annotations
+
 import hashlib
 import os
 import shutil

@@ -1,5 +1,7 @@
 """Paths on Spark's file systems, used on the driver with the session's settings and credentials."""
 
+from __future__ import annotations
+
 import posixpath
 import re
 from collections.abc import Callable, Iterator

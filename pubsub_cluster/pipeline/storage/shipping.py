@@ -6,6 +6,8 @@ are released when no job refers to them, which a stream with many generations ne
 broadcasts and sends artifacts instead.
 """
 
+from __future__ import annotations
+
 import contextlib
 import shutil
 from collections.abc import Iterator

@@ -1,5 +1,7 @@
 """Ties a stream's output folder to its query, because another query would replace its micro-batches."""
 
+from __future__ import annotations
+
 import contextlib
 from pathlib import Path
 from typing import TYPE_CHECKING
