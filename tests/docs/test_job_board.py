@@ -42,7 +42,25 @@ def test_one_command_starts_all_and_a_closed_terminal_ends_all(site):
     assert len(started) >= 6 and not psutil.wait_procs(started, WAIT_S_MAX)[1]
 
 
-def test_every_due_mail_arrives_through_an_outage_a_restart_and_a_killed_mailer(site, tmp_data_dir):
+def test_a_second_demo_is_refused_and_no_process_outlives_a_killed_one(site, capfd):
+    demo = site.manage("demo", site.port)
+    wait_until(site.is_up, "the page")
+    assert site.manage("demo", site.port).wait(WAIT_S_MAX) == 1
+    errors = capfd.readouterr().err
+    assert "Another demo uses" in errors and "Traceback" not in errors and "--data" not in errors
+    started = psutil.Process(demo.pid).children(recursive=True)
+    demo.kill()
+    wait_until(lambda: not any(map(_runs, started)), "the end of all processes")
+    site.manage("demo", site.port)
+    wait_until(site.is_up, "the page of the next demo")
+
+
+def _runs(process):
+    with contextlib.suppress(psutil.NoSuchProcess):
+        return process.status() != psutil.STATUS_ZOMBIE
+
+
+def test_every_due_mail_arrives_through_an_outage_a_restart_and_a_killed_mailer(site, tmp_data_dir, capfd):
     def queue():
         return client.queue_get("instant")
 
@@ -83,7 +101,7 @@ def test_every_due_mail_arrives_through_an_outage_a_restart_and_a_killed_mailer(
         assert inboxes.titles == due + unconfirmed and len({user for user, _ in unconfirmed}) == 1
         dead = client.queue_dead_letters("instant")
         assert {one.owner for one in dead} == {"nobody@example.com"} and "550" in dead[0].error
-        assert relay.poll() is None
+        assert relay.poll() is None and "IntegrityError" not in capfd.readouterr().err
         for one in mailers:
             one.terminate()
         assert {one.wait(WAIT_S_MAX) for one in mailers} <= {0, -signal.SIGTERM}  # one may still be starting

@@ -2,16 +2,23 @@
 
 import re
 from decimal import Decimal
-from typing import Any
+from typing import Any, ClassVar
 
 from django import forms
+from django.conf import settings
 from django.core.validators import RegexValidator
+from django.utils.html import escape
+from django.utils.safestring import mark_safe
 
 from board import alerts
 from board.models import Job, Search
 from pubsub_cluster import CallerError
 
-SEARCH_HINT = 'All words must occur. Try "data engineer", python OR rust, java -senior or develop*.'
+SEARCH_HINT = (
+    'All words must occur. You can also search for a phrase, <code>"data engineer"</code>; for either word, '
+    "<code>python OR rust</code>; without a word, <code>java -senior</code>; or for a beginning, "
+    "<code>develop*</code>."
+)
 
 
 class SalaryField(forms.IntegerField):
@@ -33,10 +40,21 @@ class SalaryField(forms.IntegerField):
         return amount
 
 
+class TextField(forms.CharField):
+    """A browser counts a line break as one character, but sends two."""
+
+    widget = forms.Textarea
+
+    def to_python(self, value: Any) -> str | None:
+        text: str | None = super().to_python(value and value.replace("\r\n", "\n"))
+        return text
+
+
 class JobForm(forms.ModelForm):
     title = forms.CharField(
         max_length=200, validators=[RegexValidator(r"[\0-\x1f\x7f-\x9f]", inverse_match=True)]
     )
+    text = TextField(max_length=10_000, required=False)
     salary = SalaryField(required=False)
 
     class Meta:
@@ -51,15 +69,26 @@ class SearchForm(forms.ModelForm):
     class Meta:
         model = Search
         fields = ("words", "salary_min", "email", "rate")
+        labels: ClassVar = {"rate": "Send mails"}
+        help_texts: ClassVar = {
+            "rate": f"Times are in {settings.TIME_ZONE}. No mail goes out without a new job."
+        }
 
     def clean_words(self) -> str:
         words: str = self.cleaned_data["words"]
         try:
             alerts.warnings_of(words)
         except CallerError as error:
-            raise forms.ValidationError(error.condition) from error
+            raise forms.ValidationError(with_code(error.condition)) from error
         return words
 
     def warnings(self) -> list[str]:
         """Return the warnings about the saved words."""
-        return alerts.warnings_of(self.instance.words) if self.instance.pk and not self.is_bound else []
+        is_saved = self.instance.pk and not self.is_bound
+        return list(map(with_code, alerts.warnings_of(self.instance.words))) if is_saved else []
+
+
+def with_code(message: str) -> str:
+    """Return a message of the library as HTML. It puts what the user has typed between backquotes."""
+    html: str = mark_safe(re.sub("`([^`]+)`", r"<code>\1</code>", escape(message)))
+    return html

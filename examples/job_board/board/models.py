@@ -3,17 +3,10 @@
 from django.db import models
 from django.urls import reverse
 
-
-class Submitted(models.Model):
-    """A row that a form creates. `submission` names the request, so that a double click creates one row."""
-
-    submission = models.CharField(max_length=64, unique=True, null=True, editable=False)
-
-    class Meta:
-        abstract = True
+RATES = {"instant": "at once", "daily": "daily at 08:00", "weekly": "on Mondays at 08:00"}
 
 
-class Job(Submitted):
+class Job(models.Model):
     title = models.CharField(max_length=200)
     text = models.TextField(max_length=10_000, blank=True)
     salary = models.PositiveIntegerField(null=True, blank=True)
@@ -23,11 +16,11 @@ class Job(Submitted):
         return reverse("job", args=[self.pk])
 
 
-class Search(Submitted):
+class Search(models.Model):
     email = models.EmailField()
     words = models.CharField(max_length=200, blank=True)
     salary_min = models.PositiveIntegerField("lowest salary", null=True, blank=True)
-    rate = models.CharField(choices={one: one for one in ("instant", "daily", "weekly")}, default="instant")
+    rate = models.CharField(choices=RATES, default="instant")
     is_paused = models.BooleanField(default=False)
 
 

@@ -4,20 +4,14 @@ import os
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import django
-
 DATA = Path(os.environ.get("JOB_BOARD_DATA", Path(__file__).parents[1] / "data"))
 # With None, a client follows PUBSUB_CLUSTER_ENDPOINT and PUBSUB_CLUSTER_CREDENTIALS.
 PUBSUB_CLUSTER = None if os.environ.get("PUBSUB_CLUSTER_ENDPOINT") else DATA / "cluster"
 
+MAILERS: dict[str, dict[str, object]] = {"default": {"BACKEND": "board.mail.TerminalBackend"}}
 if port := os.environ.get("JOB_BOARD_SMTP_PORT"):
-    backend, options = "board.smtp.EmailBackend", {"host": "localhost", "port": int(port), "timeout": 30}
-else:
-    backend, options = "django.core.mail.backends.console.EmailBackend", {}
-if django.VERSION >= (6, 1):
-    MAILERS = {"default": {"BACKEND": backend, "OPTIONS": options}}
-else:
-    EMAIL_BACKEND, EMAIL_PORT, EMAIL_TIMEOUT = backend, options.get("port"), options.get("timeout")
+    options = {"host": "localhost", "port": int(port), "timeout": 30}
+    MAILERS["default"] = {"BACKEND": "board.mail.SmtpBackend", "OPTIONS": options}
 DEFAULT_FROM_EMAIL = "jobs@example.com"
 SITE_URL = os.environ.get("JOB_BOARD_URL", "http://127.0.0.1:8000").rstrip("/")  # for the links in mails
 TIME_ZONE = "Europe/Berlin"

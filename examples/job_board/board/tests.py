@@ -1,11 +1,14 @@
-"""What users get in their inbox. `client`, `db` and `mailoutbox` are fixtures of pytest-django."""
+"""What users get in their inbox. `client`, `db` and `settings` are fixtures of pytest-django."""
 
+import email.policy
+import socket
 from contextlib import nullcontext
 from datetime import timedelta
-from smtplib import SMTPRecipientsRefused
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
+from aiosmtpd.controller import Controller
 from django.core.management import call_command
 from django.db import OperationalError
 
@@ -15,20 +18,49 @@ from board.management.commands import relay
 from board.models import Change, Job, Search
 
 SECOND, DAY = timedelta(seconds=1), timedelta(days=1)
-ANN = "ann@example.com"
+ANN, BOB = "ann@example.com", "bob@example.com"
+
+
+class MailServer:
+    """The handler of an SMTP server. It gives `refusal` to each recipient while that is set."""
+
+    def __init__(self):
+        self.mails, self.refusal = [], None
+
+    async def handle_RCPT(self, server, session, envelope, address, options):
+        envelope.rcpt_tos.append(address)
+        return self.refusal or "250 OK"
+
+    async def handle_DATA(self, server, session, envelope):
+        body = email.message_from_bytes(envelope.content, policy=email.policy.default).get_content()
+        self.mails.append((*envelope.rcpt_tos, body.splitlines()))
+        return "250 OK"
 
 
 @pytest.fixture
-def mails_after(db, pubsub_client, pubsub_clock, mailoutbox):
+def smtp(settings):
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        host, port = unused.getsockname()
+    settings.MAILERS = {
+        "default": {"BACKEND": "board.mail.SmtpBackend", "OPTIONS": {"host": host, "port": port}}
+    }
+    server = Controller(MailServer(), hostname=host, port=port, ready_timeout=60)
+    server.start()
+    yield server.handler
+    server.stop()
+
+
+@pytest.fixture
+def mails_after(db, pubsub_client, pubsub_clock, smtp):
     """Return a function that relays, lets time pass, and returns the new mails."""
 
     def mails_after(time):
         alerts.relay(pubsub_client)
         pubsub_clock.advance(time)
-        mailoutbox.clear()
+        smtp.mails.clear()
         for rate in "instant", "daily", "weekly":
             pubsub_client.queue_consume(rate, alerts.mail, wait_s=0)
-        return sorted((mail.to[0], mail.body.splitlines()[::3]) for mail in mailoutbox)
+        return sorted((address, lines[::3]) for address, lines in smtp.mails)
 
     alerts.create_queues(pubsub_client)
     return mails_after
@@ -68,18 +100,18 @@ def test_a_salary_is_read_as_it_was_meant_or_refused():
     assert {read(text) for text in ("60.5", "60-70k", "1,000.000", "-1", "9" * 30)} == {"refused"}
 
 
-def test_an_edited_job_is_mailed_with_a_link_to_its_page(client, mails_after, mailoutbox):
+def test_an_edited_job_is_mailed_with_a_link_to_its_page(client, mails_after, smtp):
     search, job = save_search("cook"), Job.objects.create(title="Developer")
     client.post(f"/searches/{search.pk}/edit", {"email": search.email, "words": "python", "rate": "daily"})
     client.post(f"/jobs/{job.pk}/edit", {"title": "Python developer"})
     assert mails_after(DAY) == [(ANN, ["Python developer"])]
-    assert "Python developer" in client.get(mailoutbox[0].body.splitlines()[1]).text
+    assert "Python developer" in client.get(smtp.mails[0][1][1]).text
 
 
 def test_an_address_gets_one_mail_however_it_is_spelled(mails_after):
-    save_search("pilot", email="Bob@example.com"), save_search("cargo", email="bob@example.com")
+    save_search("pilot", email="Bob@example.com"), save_search("cargo", email=BOB)
     Job.objects.create(title="Pilot cargo"), Job.objects.create(title="Cargo clerk")
-    assert mails_after(DAY) == [("bob@example.com", ["Pilot cargo", "Cargo clerk"])]
+    assert mails_after(DAY) == [(BOB, ["Pilot cargo", "Cargo clerk"])]
 
 
 def test_a_closed_job_matches_no_empty_search(pubsub_client, mails_after):
@@ -111,12 +143,15 @@ def test_a_search_that_is_switched_off_in_the_evening_is_silent(client, pubsub_c
     assert mails_after(DAY) == []
 
 
-def test_a_replayed_dead_letter_has_no_job_that_was_closed_meanwhile(client, pubsub_client, mails_after):
+def test_a_replayed_dead_letter_has_no_job_that_was_closed_meanwhile(
+    client, pubsub_client, mails_after, smtp
+):
     save_search()
     closed, _ = (Job.objects.create(title=f"Python {n}") for n in range(2))
-    with patch.object(alerts, "send_mail", side_effect=ConnectionRefusedError):
-        while pubsub_client.queue_get("daily")["dead_letters"] < 2:
-            mails_after(DAY)
+    smtp.refusal = "450 4.3.0 Try again"
+    while pubsub_client.queue_get("daily")["dead_letters"] < 2:
+        mails_after(DAY)
+    smtp.refusal = None
     client.post(f"/jobs/{closed.pk}/close")
     pubsub_client.queue_replay("daily")
     assert mails_after(DAY) == [(ANN, ["Python 1"])]
@@ -167,7 +202,7 @@ def test_a_job_that_is_edited_into_range_after_weeks_outlasts_a_change_of_rate(m
 
 
 def test_a_change_of_rate_takes_no_job_from_a_paused_search_of_another_user(mails_after):
-    anns, bobs = save_search(rate="weekly"), save_search(rate="weekly", email="bob@example.com")
+    anns, bobs = save_search(rate="weekly"), save_search(rate="weekly", email=BOB)
     Job.objects.create(title="Python")
     for search, change in (
         (bobs, {"is_paused": True}),
@@ -176,11 +211,11 @@ def test_a_change_of_rate_takes_no_job_from_a_paused_search_of_another_user(mail
     ):
         assert mails_after(SECOND) == []
         edit(search, **change)
-    assert mails_after(7 * DAY) == [(ANN, ["Python"]), ("bob@example.com", ["Python"])]
+    assert mails_after(7 * DAY) == [(ANN, ["Python"]), (BOB, ["Python"])]
 
 
 def test_a_change_of_rate_gives_others_no_job_from_a_pause_or_from_before_an_edit(mails_after):
-    anns, bobs = save_search(rate="weekly"), save_search(email="bob@example.com")
+    anns, bobs = save_search(rate="weekly"), save_search(email=BOB)
     evas = save_search("cook", email="eva@example.com")
     edit(bobs, is_paused=True)
     job = Job.objects.create(title="Python")
@@ -207,13 +242,84 @@ def test_a_waiting_job_outlasts_its_edit_during_a_pause(mails_after):
     assert mails_after(DAY) == [(ANN, ["Python developer"])]
 
 
-def test_a_search_with_another_address_starts_afresh(mails_after):
-    search = save_search()
-    Job.objects.create(title="Python 1")
-    assert mails_after(SECOND) == []
-    edit(search, email="bob@example.com")
+@pytest.mark.parametrize("state", ["active", "paused", "being mailed", "being refused"])
+@pytest.mark.parametrize(
+    "change",
+    [{"rate": "weekly"}, {"rate": "instant"}, {"email": BOB}, {"rate": "instant", "email": BOB}],
+    ids=str,
+)
+def test_a_new_rate_keeps_the_waiting_job_and_a_new_address_starts_afresh(
+    client, pubsub_client, mails_after, smtp, state, change
+):
+    def save():
+        client.post(
+            f"/searches/{search.pk}/edit", {"email": ANN, "words": "python", "rate": "daily"} | change
+        )
+        alerts.relay(pubsub_client)
+
+    def send_after_saving(*arguments, send=alerts.send_mail):
+        save()
+        send(*arguments)
+
+    search, job = save_search(), Job.objects.create(title="Python 1")
+    mails = mails_after(SECOND)
+    if state == "active":
+        save()
+    elif state == "paused":
+        client.post(f"/searches/{search.pk}", {"pause": ""})
+        alerts.relay(pubsub_client)
+        save()
+        client.post(f"/searches/{search.pk}", {"resume": ""})
+    else:
+        smtp.refusal = "450 4.3.0 Try again" if state == "being refused" else None
+        with patch.object(alerts, "send_mail", send_after_saving):
+            mails += mails_after(DAY)
+        smtp.refusal = None
+    mails += mails_after(7 * DAY)
+    assert mails == [(ANN, ["Python 1"])] * ("email" not in change or state == "being mailed")
+
+    edit(job, text="Now remote.")
     Job.objects.create(title="Python 2")
-    assert mails_after(DAY) == [("bob@example.com", ["Python 2"])]
+    due = [(change.get("email", ANN), ["Python 2"])]
+    is_instant = change.get("rate") == "instant"
+    assert (mails_after(SECOND), mails_after(7 * DAY)) == ((due, []) if is_instant else ([], due))
+
+
+def test_a_reopened_job_is_mailed_only_to_those_who_have_not_got_it(client, mails_after):
+    save_search(rate="instant"), save_search(email=BOB)
+    job = Job.objects.create(title="Python")
+    assert mails_after(SECOND) == [(ANN, ["Python"])]
+    client.post(f"/jobs/{job.pk}/close")
+    assert mails_after(DAY) == []
+    client.post(f"/jobs/{job.pk}/reopen")
+    assert mails_after(DAY) == [(BOB, ["Python"])]
+
+
+def test_saving_a_form_again_makes_no_second_row(client, db):
+    for _ in range(2):
+        client.post("/jobs/new", {"title": "Cook", "text": "Soup,\r\nstew"})
+        client.post("/searches/new", {"email": ANN, "rate": "daily"})
+    client.post("/jobs/new", {"title": "Cook", "salary": 1})
+    assert (Job.objects.count(), Search.objects.count()) == (2, 1)
+
+
+def test_a_line_break_counts_as_one_character():
+    text = "\r\n".join(["x" * 99] * 100)
+    assert [JobForm({"title": "Cook", "text": text + end}).is_valid() for end in ("x", "xx")] == [True, False]
+
+
+def test_a_mail_is_readable_in_an_inbox_and_in_the_terminal(mails_after, settings, capsys):
+    titles = ["Разработчик на Python в Москве", "Python für Einsteiger"]
+    save_search()
+    jobs = [Job.objects.create(title=title) for title in titles]
+    assert mails_after(DAY) == [(ANN, titles)]
+    settings.MAILERS = {"default": {"BACKEND": "board.mail.TerminalBackend"}}
+    alerts.mail(ANN, [SimpleNamespace(event={"job": job.pk}) for job in jobs])
+    assert {f"To: {ANN}", *titles} <= set(capsys.readouterr().out.splitlines())
+
+
+def test_the_migrations_fit_the_models(db):
+    call_command("makemigrations", check=True, dry_run=True)
 
 
 def test_a_job_is_mailed_once_although_a_second_search_finds_it_later(mails_after):
@@ -228,17 +334,18 @@ def test_a_job_is_mailed_once_although_a_second_search_finds_it_later(mails_afte
 @pytest.mark.parametrize(
     ("reply", "is_retried"),
     [
-        ((550, b"5.1.1 User unknown"), False),
-        ((452, b"4.2.2 Mailbox full"), True),
-        ((554, b"5.7.1 Relay access denied"), True),
-        ((553, b"5.1.8 Sender address rejected"), True),
+        ("550 5.1.1 User unknown", False),
+        ("452 4.2.2 Mailbox full", True),
+        ("554 5.7.1 Relay access denied", True),
+        ("553 5.1.8 Sender address rejected", True),
     ],
 )
-def test_only_an_unknown_address_is_not_tried_again(mails_after, reply, is_retried):
+def test_only_an_unknown_address_is_not_tried_again(mails_after, smtp, reply, is_retried):
     save_search(rate="instant")
     Job.objects.create(title="Python")
-    with patch.object(alerts, "send_mail", side_effect=SMTPRecipientsRefused({"ann": reply})):
-        assert mails_after(SECOND) == []
+    smtp.refusal = reply
+    assert mails_after(SECOND) == []
+    smtp.refusal = None
     assert mails_after(timedelta(minutes=1)) == [(ANN, ["Python"])] * is_retried
 
 

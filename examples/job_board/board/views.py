@@ -1,6 +1,5 @@
 """The pages. There are no accounts: anybody may do anything."""
 
-from hashlib import sha256
 from typing import Any
 
 from django.contrib import messages
@@ -17,7 +16,7 @@ from board.models import Job, Search
 
 
 def index(request: HttpRequest) -> HttpResponse:
-    rows = {"jobs": Job.objects.filter(is_open=True).order_by("-pk"), "searches": Search.objects.all()}
+    rows = {"jobs": Job.objects.order_by("-is_open", "-pk"), "searches": Search.objects.all()}
     return render(request, "board/index.html", rows)
 
 
@@ -25,34 +24,31 @@ def edit_job(request: HttpRequest, pk: int | None = None) -> HttpResponse:
     form = JobForm(request.POST or None, instance=None if pk is None else get_object_or_404(Job, pk=pk))
     if not form.is_valid():
         return render(request, "board/form.html", {"form": form, "noun": "job"})
-    return redirect(save(request, form, "The job is saved."))
+    return redirect(save(request, form, "The job is saved.", is_open=True))
 
 
 def edit_search(request: HttpRequest, pk: int | None = None) -> HttpResponse:
     form = SearchForm(request.POST or None, instance=None if pk is None else get_object_or_404(Search, pk=pk))
     if not form.is_valid():
         return render(request, "board/form.html", {"form": form, "noun": "search"})
-    search = save(request, form, "The search is saved.")
+    search = save(request, form, "The search is saved.", is_paused=False)
     return redirect("edit_search", search.pk) if alerts.warnings_of(search.words) else redirect("index")
 
 
-def save(request: HttpRequest, form: ModelForm, confirmation: str) -> Any:
-    """Save a valid form, and return its row."""
+def save(request: HttpRequest, form: ModelForm, confirmation: str, **active: bool) -> Any:
+    """Save a valid form, and return its row. A double click, or Back and Save, finds the first one again."""
     messages.success(request, confirmation)
-    if form.instance.pk:
-        return form.save()
-    # Each page has another CSRF token, so only a repeat of the same submission has the same fields.
-    submission = sha256(request.POST.urlencode().encode()).hexdigest()
-    return type(form.instance).objects.get_or_create(submission=submission, defaults=form.cleaned_data)[0]
+    equal = type(form.instance).objects.filter(**form.cleaned_data, **active)
+    return (None if form.instance.pk else equal.first()) or form.save()
 
 
 @require_POST
-def close_job(request: HttpRequest, pk: int) -> HttpResponse:
+def set_open(request: HttpRequest, pk: int, is_open: bool) -> HttpResponse:
     job = get_object_or_404(Job, pk=pk)
-    job.is_open = False
+    job.is_open = is_open
     job.save()
-    messages.success(request, "The job is closed.")
-    return redirect("index")
+    messages.success(request, f"The job is {'open again' if is_open else 'closed'}.")
+    return redirect(job)
 
 
 @require_POST
@@ -73,7 +69,8 @@ urlpatterns = [
     path("jobs/new", edit_job, name="new_job"),
     path("jobs/<int:pk>", DetailView.as_view(model=Job), name="job"),
     path("jobs/<int:pk>/edit", edit_job, name="edit_job"),
-    path("jobs/<int:pk>/close", close_job, name="close_job"),
+    path("jobs/<int:pk>/close", set_open, {"is_open": False}, name="close_job"),
+    path("jobs/<int:pk>/reopen", set_open, {"is_open": True}, name="reopen_job"),
     path("searches/new", edit_search, name="new_search"),
     path("searches/<int:pk>", change_search, name="change_search"),
     path("searches/<int:pk>/edit", edit_search, name="edit_search"),

@@ -4,6 +4,7 @@ import contextlib
 
 import pytest
 
+from tests.external.console.test_edits import refuse_question
 from tests.support.clusters import wait_until
 from tests.support.job_board import Site
 
@@ -35,7 +36,10 @@ def test_a_search_and_a_job_are_saved_once_edited_and_removed(page, expect, scre
         page.get_by_label("Email").fill("ann@example.com")
         submit_twice()
         expect(page.get_by_role("status")).to_have_text("The search is saved.")
-        expect(page.locator(".warning")).to_contain_text("elixir")
+        expect(page.locator(".warning code").last).to_contain_text("elixir")
+        expect(page.locator(".warning")).not_to_contain_text("`")
+        expect(page.locator(".helptext code")).to_have_count(4)
+        expect(page.get_by_label("Send mails")).to_contain_text("daily at 08:00")
         screenshot(f"board-{width}-search")
         page.get_by_label("Words").fill("elixir OR scala")
         click("Save search")
@@ -46,12 +50,26 @@ def test_a_search_and_a_job_are_saved_once_edited_and_removed(page, expect, scre
         page.get_by_label("Title").fill("<b>Scala</b>")
         page.get_by_label("Salary").fill("70.000")
         submit_twice()
+        page.go_back()
+        page.reload()  # as when the browser has not kept the page, which then has a new token
+        page.get_by_label("Title").fill("<b>Scala</b>")
+        page.get_by_label("Salary").fill("70.000")
+        click("Save job")
         click("Edit", "link")
         page.get_by_label("Text").fill("Remote.")
         click("Save job")
         expect(page.locator("main")).to_contain_text("salary of 70,000")
         screenshot(f"board-{width}-job")
+        assert "Close this job?" in refuse_question(page, lambda: click("Stop hiring"))
+        page.once("dialog", lambda dialog: dialog.accept())
+        click("Stop hiring")
         click("Job board", "link")
+        expect(page.locator("div.row")).to_contain_text("(closed)")
+        click("<b>Scala</b>", "link")
+        screenshot(f"board-{width}-closed")
+        click("Reopen this job")
+        click("Job board", "link")
+        assert "Delete this search?" in refuse_question(page, lambda: click("Delete"))
         expect(page.locator("div.row")).to_have_text(["<b>Scala</b>, 70,000 Remote."])
         assert page.get_by_role("button", name="Pause").bounding_box()["height"] >= 44
         assert page.evaluate("document.documentElement.scrollWidth") <= width

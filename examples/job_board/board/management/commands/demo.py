@@ -12,7 +12,7 @@ from typing import Any
 from django.conf import settings
 from django.core.management import BaseCommand, CommandError, call_command
 
-from pubsub_cluster import Cluster
+from pubsub_cluster import Cluster, StartError
 
 
 class Command(BaseCommand):
@@ -32,12 +32,20 @@ class Command(BaseCommand):
         commands = "relay", "mailer instant", "mailer daily", "mailer weekly", f"runserver --noreload {port}"
         with ExitStack() as running:
             if settings.PUBSUB_CLUSTER:
-                running.enter_context(Cluster(settings.PUBSUB_CLUSTER, workers=1))
-            processes = {}
+                try:
+                    running.enter_context(Cluster(settings.PUBSUB_CLUSTER, workers=1))
+                except StartError as error:
+                    in_use = (
+                        f"Another demo uses {settings.DATA}. End it, or set JOB_BOARD_DATA to another folder."
+                    )
+                    raise CommandError(in_use if "in use" in error.condition else str(error)) from None
+            processes, env = {}, os.environ | {"JOB_BOARD_IN_DEMO": "1"}
             for command in commands:
                 arguments = [sys.executable, sys.argv[0], *command.split()]
-                processes[command] = running.enter_context(subprocess.Popen(arguments, process_group=0))
-                running.callback(processes[command].terminate)
+                child = subprocess.Popen(arguments, stdin=subprocess.PIPE, env=env, process_group=0)
+                processes[command] = running.enter_context(child)
+                running.callback(child.wait)  # before its input closes, so that a mailer finishes its mail
+                running.callback(child.terminate)
             # If one ends, all do. A service manager then starts them again, with the current credentials.
             while not stop.wait(1):
                 if ended := [name for name, one in processes.items() if one.poll() is not None]:
