@@ -55,6 +55,8 @@ def page(queue: dict[str, Any]) -> str:
         shown["suspended"] = (
             f"{queue['suspended']}; end it with `pubsub-cluster queue resume {queue['name']}`"
         )
+    if problems := [text for code, text in queue["problems"].items() if code != "suspended"]:
+        shown["problems"] = "; ".join(problems)
     totals = ("queued", "delivered", "acknowledged", "failed")
     shown |= {
         "backlog": f"{queue['backlog']:,} ({queue['leased']:,} leased, {size(queue['size_bytes'])})",

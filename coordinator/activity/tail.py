@@ -97,6 +97,8 @@ class Tail:
         events = events_as_json(publication.form.batch, publication.buffers, chosen)
         for event_idx, event in zip(chosen, events, strict=True):
             rows = runs.rows_of(event_idx, catalogue.columns.handle)
+            for wanted, column in self._wanted(catalogue):  # only the first ids are shown
+                rows = rows[np.argsort(column[rows] != wanted, kind="stable")]
             self._last_us = max(self._last_us + 1, int(now_s * 1e6))  # unique, because it is the cursor
             self._entries.append(
                 {
@@ -117,11 +119,9 @@ class Tail:
         passing: NDArray[np.bool_],
     ) -> NDArray[np.bool_]:
         """Narrow down a mask of events by the filter."""
-        words, handle, owner = self.filter
-        for wanted, column in ((handle, catalogue.columns.handle), (owner, catalogue.columns.owner)):
-            if wanted is not None:
-                passing &= runs.take(np.flatnonzero(column[runs.rows] == wanted)).counts() > 0
-        if words:
+        for wanted, column in self._wanted(catalogue):
+            passing &= runs.take(np.flatnonzero(column[runs.rows] == wanted)).counts() > 0
+        if words := self.filter.words:
             searched = np.flatnonzero(passing)[: min(self._searches_left, SEARCHED_EVENTS_MAX)].tolist()
             self._searches_left -= len(searched)
             passing[:] = False
@@ -130,6 +130,11 @@ class Tail:
                 text = _unescaped(event[:EVENT_SIZE_BYTES_MAX]).casefold()
                 passing[event_idx] = all(word in text for word in words)
         return passing
+
+    def _wanted(self, catalogue: CatalogueReader) -> list[tuple[int, NDArray[Any]]]:
+        """Return the filter's owner and subscription, as far as it has them, each with its column."""
+        pairs = (self.filter.owner, catalogue.columns.owner), (self.filter.handle, catalogue.columns.handle)
+        return [(wanted, column) for wanted, column in pairs if wanted is not None]
 
     def after(self, at_us: int) -> list[dict[str, Any]]:
         """Return the events kept later than `at_us`, oldest first."""

@@ -3,23 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import Iterable, Sequence
-from datetime import datetime
-from itertools import chain, compress, islice
-from zoneinfo import ZoneInfo
+from itertools import chain, islice
 
 import numpy as np
 
 from pubsub_cluster.alerts.transitions import Now
 from pubsub_cluster.base.errors import EventError, ProtocolError
 from pubsub_cluster.base.limits import INT64_MIN, Limits
-from pubsub_cluster.base.tenants import Scope, unqualified
+from pubsub_cluster.base.tenants import Scope
+from pubsub_cluster.coordinator.handlers.explain_delivery import DATES_US, delivery_of, shown_time
 from pubsub_cluster.coordinator.handlers.queues import is_visible
-from pubsub_cluster.coordinator.queues.backlog.digest_times import next_local_time
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
-from pubsub_cluster.coordinator.queues.consuming.gathering import Gathering
-from pubsub_cluster.coordinator.queues.consuming.searches import Search, digest_due_s
 from pubsub_cluster.coordinator.queues.deduplication.rehearsal import Subject, Verdict, rehearse
 from pubsub_cluster.coordinator.queues.deduplication.watched import read_watched
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
@@ -31,33 +26,33 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Buffer, Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.batch.previous import documents_with_previous
-from pubsub_cluster.protocol.queues import RECEIVE_MAX, Waiting
-from pubsub_cluster.protocol.replies import Explained, QueueOutcome, WaitsFor
+from pubsub_cluster.protocol.replies import Explained, QueueOutcome
 
 TAKING_MAX, NOT_TAKING_MAX = 100, 10
 SEARCHED_MAX = 10_000  # for the latter, among a tenant's queues and receivers
 NO_QUEUES: Explained = {"queues": None, "queues_omitted": 0}
-_DATES_US = range(-(10**16), 10**17)  # within what `datetime` can hold
-_MAY_WAIT = "new", "already_reported", "cooldown", "not_taken"  # the last one after a move
 _TEXTS = {
     ("not_taken", None): "not taken: the queue is for other owners, or the subscription names another",
-    ("paused", None): "nothing, as the subscription is paused or outside its validity",
+    ("paused", None): "would send nothing, as the subscription is paused or outside its validity",
     ("not_new", None): "not new: the key is older than the subscription, or its owner has heard of it",
-    ("waiting", "delivery"): "waiting to be delivered, from {} on",
-    ("no_match", None): "nothing, as there is no match",
-    ("no_key", None): "ignored: the event lacks the queue's key",
-    ("late", None): "late: its key has had a newer event",
-    ("new", None): "new",
-    ("waiting", "digest"): "waiting in the digest until {}",
-    ("waiting", "hold"): "waiting until {}, if it still matches then",
-    ("waiting", "cooldown"): "waiting until the cooldown ends at {}, if it still matches then",
-    ("waiting", "silence"): "waiting until {}, and reported if its key stays silent",
+    ("waiting", "delivery"): "{waits} to be delivered, from {time} on",
+    ("no_match", None): "would send nothing, as there is no match",
+    ("no_key", None): "would be ignored: the event lacks the queue's key",
+    ("late", None): "would be ignored as late: its key has had a newer event",
+    ("new", None): "new: would be queued at once",
+    ("waiting", "digest"): "{waits} in the digest until {time}",
+    ("waiting", "hold"): "{waits} until {time}, to be sent if it still matches then",
+    (
+        "waiting",
+        "cooldown",
+    ): "{waits} until the cooldown ends at {time}, to be sent if it still matches then",
+    ("waiting", "silence"): "would be reported at {time}, if its key stays silent",
     ("already_reported", None): "already reported",
-    ("cooldown", None): "in a cooldown until {}",
+    ("cooldown", None): "would send nothing, as a cooldown runs until {time}",
     ("dead_letter", None): "already reported, but that notification is a dead letter",
-    ("cleared", None): "cleared: the owner is told that the alarm is over",
-    ("cleared", "digest"): "cleared: the owner is told in the digest at {}",
-    ("withdrawn", None): "withdrawn: what was waiting will not be sent",
+    ("cleared", None): "would tell the owner that the alarm is cleared",
+    ("cleared", "digest"): "would tell the owner that the alarm is cleared, in the digest at {time}",
+    ("withdrawn", None): "would withdraw what is waiting, so that it is not sent",
 }
 
 
@@ -123,9 +118,7 @@ def explain(
             verdict = verdicts[queue.number]
             if verdict.outcome == "no_match" and holds:
                 verdict = Verdict("paused")
-            elif verdict.outcome in _MAY_WAIT and queue.defined.settings.key and queue.waiting_count:
-                verdict = yield from _with_delivery(durable, queue, matched, row, verdict, now)
-            verdict = yield from _with_digest(durable, queue, owner, verdict, now)
+            verdict = yield from delivery_of(durable, queue, matched, row, verdict, now)
             outcomes.append(_outcome(queue, verdict))
     return {"queues": outcomes, "queues_omitted": count - len(taking) - len(others)}
 
@@ -150,76 +143,21 @@ def _listed(
     return taking, others, queues.named_count_of(scope.tenant)
 
 
-def _with_delivery(
-    durable: DurableService, queue: Queue, matched: Matched, row: int, verdict: Verdict, now: Now
-) -> Steps[Verdict]:
-    """Say so if the key's earlier notification has not been delivered, and how its attempts went."""
-    settings, columns, leases = (
-        queue.defined.settings,
-        matched.catalogue.columns,
-        durable.consumers.of(queue).leases,
-    )
-    if verdict.outcome == "new" and not settings.is_digest:
-        return verdict
-    assert durable.rules is not None and settings.key is not None
-    owner = unqualified(matched.catalogue.owner_name(columns.owner.item(row)))
-    yield from (
-        search := Search(leases, durable.cache, "waiting", Waiting(max=RECEIVE_MAX, owner=owner))
-    ).run()
-    listing = Gathering(leases, None, search.listed, needs_rows=True)
-    yield from listing.read(durable.cache, None)
-    if not (events := listing.events_of(columns.handle.item(row))):
-        return verdict
-    keys = durable.rules.keys(list(events.values()), settings.key)[: len(events)]
-    found = list(compress(events, keys == (yield from matched.keys_of(settings.key))))
-    if not found or (share := queue.deliverable(found[-1])) is None:
-        return verdict
-    attempts, error = queue.state(found[-1]), (share.errors or {}).get(found[-1])
-    if verdict.outcome == "new" and not attempts:
-        return verdict
-    left_s = max((leases.lanes.due_s_of(owner, search.listed) or 0.0) - time.monotonic(), 0.0)
-    detail = f"; attempts so far: {attempts}" + (f"; last error: {error!r}" if error else "")
-    if queue.defined.suspension:
-        detail += "; the queue is suspended"
-    if verdict.outcome == "cooldown":
-        return verdict._replace(detail=f"; the last notification is not delivered yet{detail}")
-    waits_for: WaitsFor = "digest" if verdict.outcome == "new" else "delivery"
-    return Verdict("waiting", now.at_us + round(left_s * 1e6), waits_for, detail)
-
-
-def _with_digest(
-    durable: DurableService, queue: Queue, owner: str, verdict: Verdict, now: Now
-) -> Steps[Verdict]:
-    """Add when the owner's digest is due, if the verdict has a notification for one."""
-    settings = queue.defined.settings
-    if not settings.is_digest or verdict.outcome not in ("new", "cleared"):
-        return verdict
-    now_us = now.at_us if now.at_us in _DATES_US else time.time_ns() // 1_000
-    if settings.digest_at is None:
-        until_us = now_us + round(settings.digest_s * 1e6)
-    else:
-        until_us = round(next_local_time(settings.digest_at, settings.time_zone, now_us // 10**6) * 1e6)
-    due_s = yield from digest_due_s(durable.consumers.of(queue).leases, durable.cache, unqualified(owner))
-    if due_s is not None:  # it joins earlier notifications
-        if (left_s := due_s - time.monotonic()) <= 0:
-            until_us = now_us
-        elif not durable.timers.is_injected:  # whose time does not pass with the monotonic one
-            until_us = round(time.time() + left_s) * 10**6
-    return Verdict("waiting" if verdict.outcome == "new" else "cleared", until_us, "digest")
-
-
 def _outcome(queue: Queue, verdict: Verdict) -> QueueOutcome:
-    outcome, until_us, waits_for, detail, found_us = verdict
-
-    def shown(time_us: int) -> str:
-        local = datetime.fromtimestamp(time_us // 10**6, ZoneInfo(queue.defined.settings.time_zone))
-        return f"{local:%a %Y-%m-%d %H:%M:%S %Z}"
-
-    if until_us is not None and until_us not in _DATES_US:
-        until_us = None  # an injected clock has no time before the first publication
-    text = (
-        _TEXTS[outcome, waits_for].format("an unknown time" if until_us is None else shown(until_us)) + detail
+    until_us, found_us = verdict.until_us, verdict.found_us
+    text = _TEXTS[verdict.outcome, verdict.waits_for].format(
+        waits="already waiting" if verdict.is_waiting else "would wait", time=shown_time(queue, until_us)
     )
-    if found_us is not None and found_us in _DATES_US:
-        text += f", as found at {shown(found_us)}"
-    return {"name": queue.name, "outcome": outcome, "waits_for": waits_for, "until": until_us, "text": text}
+    if verdict.outcome == "not_taken" and verdict.held_up_by:
+        text = "not taken"
+    if found_us is not None and found_us in DATES_US:
+        text += f", as found at {shown_time(queue, found_us)}"
+    return {
+        "name": queue.name,
+        "outcome": verdict.outcome,
+        "waits_for": verdict.waits_for,
+        "until": until_us if until_us is not None and until_us in DATES_US else None,
+        "is_waiting": verdict.is_waiting,
+        "held_up_by": list(verdict.held_up_by),
+        "text": text + verdict.detail,
+    }

@@ -147,6 +147,9 @@ class QueueHandler:
                 self._start(
                     identity, message, queue, self._list_alarms(identity, message, queue, page, scope)
                 )
+            case "count":
+                queue = self.find(asked.name, scope)
+                self._start(identity, message, queue, self._count_subscriptions(identity, message, queue))
             case "resume_all":
                 self._start_for_all(
                     identity, message, scope, self._resume_all(identity, message, who, digest)
@@ -281,6 +284,9 @@ class QueueHandler:
         result = yield from commands.open_alarms(self.durable, queue, options)
         self._respond(identity, message, result, None)
 
+    def _count_subscriptions(self, identity: bytes, message: Message, queue: Queue) -> Steps[None]:
+        self._respond(identity, message, (yield from self.addressing.count_taken(queue)), None)
+
     def _change_dead(self, identity: bytes, message: Message, change: Steps[int], digest: str) -> Steps[None]:
         count = yield from change
         self._answer_when_stored(identity, message, Command(digest, {"count": count}))
@@ -404,7 +410,7 @@ class QueueHandler:
                     raise ForbiddenError(
                         f"an account that is bound to an owner cannot choose `{name}`",
                         limit=value,
-                        remedy="Omit it, or use an account without --owner.",
+                        remedy="Omit it, or use an account that is not bound to an owner.",
                     )
             given = given | own
         settings = read_settings(given) if before is None else changed_settings(before, given)
@@ -421,7 +427,7 @@ class QueueHandler:
         if scope.owner is not None:
             raise ForbiddenError(
                 "an account that is bound to an owner cannot choose `watch`",
-                remedy="Omit it, or use an account without --owner.",
+                remedy="Omit it, or use an account that is not bound to an owner.",
             )
         for queue in self.durable.outbox.queues.of_tenant(scope.tenant):
             if queue.definition is None or queue.definition is before:

@@ -9,10 +9,11 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.coordinator.queues.at_risk import at_risk
-from pubsub_cluster.coordinator.queues.backlog.digest_room import is_filling
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import FIGURES
+from pubsub_cluster.coordinator.queues.problems import oldest_age_s, overdue_s, problems_of
 from pubsub_cluster.coordinator.queues.service import DurableService
+from pubsub_cluster.health.status import QUEUE_PROBLEMS
 
 SHOWN_MAX = 100
 _NONE: Counter[str] = Counter()
@@ -34,12 +35,13 @@ def describe(
         "name": queue.name,
         **settings,
         "suspended": queue.defined.suspension,
+        "problems": problems_of(durable, queue, now_s),
         "in_outage": durable.silence.is_in_outage(queue.number),
         "backlog": queue.waiting_count - queue.dead_count,
         "leased": consumed.leases.leased_count,
         "dead_letters": queue.dead_count,
         "size_bytes": queue.size_bytes,
-        "oldest_age_s": _oldest_age_s(durable, queue, now_s),
+        "oldest_age_s": oldest_age_s(durable, queue, now_s),
         "consumers": consumed.consumer_count(now_s),
         "dropped": queue.dropped,
         **consumed.totals(),
@@ -54,17 +56,17 @@ def describe(
 
 
 def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> dict[str, Any]:
-    """Return the totals of one tenant's named queues or of all, and the largest of them."""
+    """Return the totals of one tenant's named queues or of all, and the troubled and largest of them."""
     chosen = durable.outbox.queues if tenant is None else durable.outbox.queues.of_tenant(tenant)
     queues = [one for one in chosen if one.is_open and one.definition is not None]
     waiting = [one for one in queues if one.waiting_count > one.dead_count]
-    ages = [_oldest_age_s(durable, one, now_s) or 0.0 for one in waiting]
-    late = [
-        now_s - durable.outbox.digest_clock.due_s(one.defined.settings, now_s - age_s)
-        for one, age_s in zip(waiting, ages, strict=True)
-    ]
+    problems = {one: problems_of(durable, one, now_s) for one in queues}
+    problem_counts = Counter(code for found in problems.values() for code in found)
     filtered = [one for name, one in durable.alert_state.totals.items() if tenant in (None, name)]
-    largest = heapq.nlargest(SHOWN_MAX, queues, lambda one: (bool(one.defined.suspension), one.waiting_count))
+    named = QUEUE_PROBLEMS.keys() | {"suspended", "overdue"}  # by the health status, from this list
+    largest = heapq.nlargest(
+        SHOWN_MAX, queues, lambda one: (not named.isdisjoint(problems[one]), one.waiting_count)
+    )
     consumed = [durable.consumers.of(one) for one in queues]
     # Deleted queues count too: a total that falls would look like a restart to Prometheus.
     totals = [one for name, one in durable.consumers.removed_totals.items() if tenant in (None, name)]
@@ -85,21 +87,12 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         **{name: sum(one[name] for one in filtered) for name in FIGURES},
         "remembered": sum(durable.alert_state.table.counts[one.number] for one in queues),
         "pending_bytes": sum(durable.alert_state.table.pending_bytes[one.number] for one in queues),
-        "oldest_age_s": max(ages, default=None),
-        "overdue_s": round(max([0.0, *late]), 3),
-        "digests_filling": sum(is_filling(durable.outbox, one) for one in waiting),
+        "oldest_age_s": max((oldest_age_s(durable, one, now_s) or 0.0 for one in waiting), default=None),
+        "overdue_s": round(max([0.0, *(overdue_s(durable, one, now_s) or 0.0 for one in waiting)]), 3),
         "at_risk_count": len(endangered),
         "at_risk": endangered[:SHOWN_MAX],
         "remembered_filling": int(durable.alert_state.is_filling),
         "disk_filling": int(durable.is_disk_filling()),
-        "keys_missing": sum(map(durable.alert_state.lacks_keys, queues)),
-        "order_missing": sum(durable.alert_state.order_health(one).lacks_order for one in queues),
-        "in_outage": sum(durable.silence.is_in_outage(one.number) for one in queues),
-        "mostly_late": sum(durable.alert_state.order_health(one).is_mostly_late for one in queues),
+        **{code: problem_counts[code] for code in QUEUE_PROBLEMS},
         "queues": [describe(durable, one, now_s) for one in largest],
     }
-
-
-def _oldest_age_s(durable: DurableService, queue: Queue, now_s: float) -> float | None:
-    queued_s = durable.consumers.of(queue).leases.ages.oldest_s()
-    return None if queued_s is None else round(max(0.0, now_s - queued_s), 3)

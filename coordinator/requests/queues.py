@@ -94,7 +94,7 @@ def _selection(header: dict[str, Any]) -> Waiting:
     variant_in="action",
     variants={
         **dict.fromkeys(
-            ("get", "list", "dead", "waiting", "active", "replay", "purge", "resume"), rules.READER
+            ("get", "list", "dead", "waiting", "active", "count", "replay", "purge", "resume"), rules.READER
         ),
         **dict.fromkeys(("skip", "discard"), rules.READER._replace(is_logged=True)),
         "clock": rules.OPERATOR,

@@ -6,6 +6,9 @@ A subscription may name only queues that exist and accept its owner, and such a 
 from __future__ import annotations
 
 import contextlib
+import time
+from functools import cache
+from itertools import compress
 
 import numpy as np
 from msgspec.structs import replace
@@ -14,6 +17,7 @@ from pubsub_cluster.base.errors import CallerError, PubSubError, UnknownQueueErr
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.language.compiler.meaning import have_same_meaning
 from pubsub_cluster.language.compiler.vocabulary import unnumbered
@@ -23,6 +27,8 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.row_summaries import checksums_of
 from pubsub_cluster.registry.staging import LiveSubscription
 from pubsub_cluster.storage.change_groups import Change
+
+STEP_ROWS, COUNTING_S_MAX = 2_048, 2.0
 
 
 class Addressing:
@@ -83,6 +89,28 @@ class Addressing:
             chosen = has_name[summaries.queues[:size]] & (columns.removed_version[:size] == 0)
             owners.update(map(registry.reader.owner_name, np.unique(columns.owner[:size][chosen]).tolist()))
         return {unqualified(one) for one in owners if tenant_of(one) == queue.tenant}
+
+    def count_taken(self, queue: Queue) -> Steps[dict[str, int]]:
+        """Return how many subscriptions name a queue, and how many more it takes because they name none.
+
+        Nothing indexes the latter, so they are counted for a limited time. Then ``is_complete`` is false.
+        """
+        registry, end_s = self._registry, time.monotonic() + COUNTING_S_MAX
+        reader, size, first, count = registry.reader, registry.catalogue.counts().rows, 0, 0
+
+        @cache
+        def accepts(number: int) -> bool:
+            owner = reader.owner_name(number)
+            return tenant_of(owner) == queue.tenant and self._accepts(queue, owner)
+
+        while first < size and reader is registry.reader and time.monotonic() < end_s:
+            columns, rows = registry.catalogue.columns, slice(first, min(first + STEP_ROWS, size))
+            chosen = (registry.summaries().queues[rows] == 0) & (columns.removed_version[rows] == 0)
+            owners, counts = np.unique(columns.owner[rows][chosen], return_counts=True)
+            first, count = rows.stop, count + sum(compress(counts.tolist(), map(accepts, owners.tolist())))
+            yield None
+        naming = registry.details.queue_counts.get(queue.tenant)
+        return {"naming": naming[queue.name] if naming else 0, "others": count, "is_complete": first == size}
 
     def carry_over(self, change: Change, form: Form, live: LiveSubscription, staged: Change | None) -> Change:
         """Return an update with the `checksum` and `since` that it inherits if its rule stays the same."""

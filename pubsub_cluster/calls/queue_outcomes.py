@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any
 
+import msgspec
+
 
 @dataclass(frozen=True, slots=True)
 class QueueOutcome:
@@ -20,12 +22,18 @@ class QueueOutcome:
         The end of the wait or the cooldown, in microseconds since the epoch.
     text : str
         The same in words, with the time in the queue's time zone.
+    is_waiting : bool
+        Whether an earlier event of the key waits already. Otherwise ``waiting`` is a forecast.
+    held_up_by : tuple of str
+        What keeps notifications from the owner, such as ``suspended``, ``full`` or ``retrying``.
     """
 
     outcome: str
     waits_for: str | None
     until: int | None
     text: str
+    is_waiting: bool = False
+    held_up_by: tuple[str, ...] = ()
 
 
 class QueueOutcomes(dict[str, QueueOutcome]):
@@ -38,10 +46,7 @@ class QueueOutcomes(dict[str, QueueOutcome]):
         """Read the reply to an ``explain`` request."""
         if reply["queues"] is None:
             return None
-        found = cls(
-            (one["name"], QueueOutcome(one["outcome"], one["waits_for"], one["until"], one["text"]))
-            for one in reply["queues"]
-        )
+        found = cls((one["name"], msgspec.convert(one, QueueOutcome)) for one in reply["queues"])
         found.omitted = reply["queues_omitted"]
         return found
 

@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
+from pubsub_cluster.protocol.queues import CATCHING_UP
 
 VERDICTS = ("healthy", "degraded", "unhealthy")
 RECENT_S = 60.0
@@ -56,7 +57,15 @@ RISKS = {
     "half_full": "is over half full",
 }
 """Why a queue or durable receiver in ``at_risk`` is heading for refusing publishers."""
-NAMED_MAX = 8
+QUEUE_PROBLEMS = {
+    "digests_filling": "digests have nearly filled {}, and may go out early: raise the limit or the quota",
+    "keys_missing": "most matches lack the key of {}: check its name",
+    "order_missing": "most events lack a usable order_by of {}: check its name and form",
+    "in_outage": "the feed of {} is down, so no silence is counted: check the publisher",
+    "mostly_late": "most events of {} are late or repeat their time: check the clocks",
+}
+"""The line for each kind of problem whose queues the status counts."""
+NAMED_MAX, QUEUES_NAMED_MAX = 8, 3
 _STORES = {"durable": "change log", "durable_receivers": "outbox"}
 
 
@@ -144,32 +153,38 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
     if catching_up := totals.get("catching_up", 0):
         yield catching_up_notice(catching_up)
     if count := totals.get("suspended", 0) - catching_up:
-        yield f"{_counted(count, 'webhook is', 'webhooks are')} suspended: {see}"
+        yield f"delivery is suspended in {_queues_with(status, 'suspended', count)}: {see}"
     named = status.get("delivery_queues", {}).get("at_risk", [])[:NAMED_MAX]
     yield from map(_risk_line, named)
     if (count := totals.get("at_risk_count", 0) - len(named)) > 0:
         yield f"{_counted(count, 'other queue')} will refuse publishers once full: {see}"
     if (overdue_s := totals.get("overdue_s", 0.0)) > OVERDUE_S:
-        yield f"a notification is overdue by {_duration(overdue_s)}: {see}"
-    if count := totals.get("digests_filling"):
-        yield f"{_counted(count, 'digest queue is', 'digest queues are')} nearly full: {see}"
+        yield f"a notification is overdue by {_duration(overdue_s)}: see {_queues_with(status, 'overdue')}"
     if totals.get("remembered_filling"):
         yield "the alert state is near remembered_max, where queues repeat: raise that, or lower key_ttl_s"
     if totals.get("disk_filling"):
         yield "the disk has little room for queues to grow: add space, consume backlogs, or lower key_ttl_s"
-    if count := totals.get("keys_missing"):
-        yield f"most matches lack the key of {_counted(count, 'queue')}: see `pubsub-cluster queue show`"
-    if count := totals.get("order_missing"):
-        yield f"most events lack a usable order_by of {_counted(count, 'queue')}: check its name and form"
-    if count := totals.get("in_outage"):
-        yield f"the feed of {_counted(count, 'queue')} is down, so no silence is counted: check the publisher"
-    if count := totals.get("mostly_late"):
-        advice = "check the clocks"
-        yield f"most events of {_counted(count, 'queue')} are late or repeat their time: {advice}"
+    for code, line in QUEUE_PROBLEMS.items():
+        if count := totals.get(code):
+            yield line.format(_queues_with(status, code, count))
     if count := status.get("tenants_blocked"):
         yield f"{_counted(count, 'tenant')} cannot publish: the backlog has reached its quota"
     if ahead_s := status.get("clock_ahead_s"):
         yield f"the cluster's time is ahead of the system's by {_duration(ahead_s)}: see the log"
+
+
+def _queues_with(status: dict[str, Any], code: str, count: int = 0) -> str:
+    """Name the first of `count` queues that have a problem. The status lists only the caller's own."""
+    names = [
+        f"`{one['name']}`" + ("" if one["tenant"] == DEFAULT_TENANT else f" of tenant {one['tenant']}")
+        for one in status.get("delivery_queues", {}).get("queues", ())
+        if code in one.get("problems", ()) and (code, one["suspended"]) != ("suspended", CATCHING_UP)
+    ]
+    count, names = count or len(names), names[:QUEUES_NAMED_MAX]
+    if not names:
+        return _counted(count, "queue") if count else "the other tenants' queues"
+    others = f" and {count - len(names):,} more" if count > len(names) else ""
+    return f"the {'queue' if count == 1 else 'queues'} {', '.join(names)}{others}"
 
 
 def _risk_line(one: dict[str, Any]) -> str:

@@ -52,9 +52,9 @@ SearchAction: TypeAlias = Literal["waiting", "skip", "discard"]
 SEARCHES: tuple[SearchAction, ...] = ("waiting", "skip", "discard")
 ACTIONS = (
     "put", "check", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend",
-    "watch", "active", "resume_all", "clock", *SEARCHES,
+    "watch", "active", "resume_all", "clock", "count", *SEARCHES,
 )  # fmt: skip
-READING_ACTIONS = ("get", "list", "check", "dead", "waiting", "watch", "active")
+READING_ACTIONS = ("get", "list", "check", "dead", "waiting", "watch", "active", "count")
 Key: TypeAlias = str | tuple[str, ...]
 _KeyPart = Annotated[str, Meta(min_length=1, max_length=1_024)]
 _EXPECTED = re.compile(r"Expected `([^`]+)`(?:( of length)? ([<>]=?) (\S+)|, got `\w+`) - at `(.+)`")

@@ -77,6 +77,8 @@ class QueueOutcome(TypedDict):
     outcome: QueueOutcomeName
     waits_for: WaitsFor | None
     until: Microseconds
+    is_waiting: Annotated[bool, Meta(description="An earlier event of the key waits already.")]
+    held_up_by: Annotated[list[str], Meta(description="What keeps notifications from the owner.")]
     text: Annotated[str, Meta(description="The same in words, with the time in the queue's time zone.")]
 
 

@@ -8,7 +8,7 @@ from typing import get_args
 
 import pytest
 
-from pubsub_cluster import CallerError
+from pubsub_cluster import BusyError, CallerError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.protocol.replies import QueueOutcomeName, WaitsFor
 from tests.simulation.cluster import SimulatedCluster
@@ -124,6 +124,11 @@ class Run:
                     assert (said.outcome in ("no_match", "withdrawn", "paused")) == (id not in matched), (
                         context
                     )
+                if said.waits_for == "digest" and said.outcome == "waiting" and event["id"] is not None:
+                    waits = any(id in one.ids and one.event["id"] == event["id"] for one in earlier.values())
+                    assert said.is_waiting == (waits and "key" in settings), context
+                if "dead_letter" in said.held_up_by:
+                    assert any(id in one.ids for one in client.queue_dead_letters(name)), context
                 gone = earlier.keys() - now.keys() - leased[name]  # a consumer keeps what it has leased
                 is_gone = any(earlier[at].owner == owner for at in gone)
                 assert not is_gone or said.outcome in ("withdrawn", "waiting"), context
@@ -178,6 +183,8 @@ def test_a_wait_ends_at_the_predicted_time(cluster, client, settings, waits_for,
         cluster.advance(20)
     said = client.explain("a", event).queues["q"]
     assert (said.outcome, said.waits_for) == ("waiting", waits_for)
+    assert said.is_waiting == (earlier_count > 0 and "key" in settings and waits_for != "silence")
+    assert said.text.startswith("already waiting" if said.is_waiting else "would")
     client.publish(event)
     cluster.advance(said.until / 1e6 - time.time() - 2, idle_turns=300)
     assert not client.queue_receive("q")
@@ -231,3 +238,37 @@ def test_the_reply_lists_a_bounded_number_of_queues(client):
         client.queue_put(f"all{number}", key=f"id{number % 2}", cooldown_s=1)
     queues = client.explain("a", {"id0": 1, "n": 9}).queues
     assert (Counter(one.outcome for one in queues.values()), queues.omitted) == ({"new": 100}, 50)
+
+
+@pytest.mark.parametrize("key", [None, "id"])
+def test_a_failure_and_a_dead_letter_are_told_of_their_own_subscription_only(cluster, client, key):
+    def held_up_by():
+        return [client.explain(id, {"id": 1, "n": 9}).queues["q"].held_up_by for id in "ab"]
+
+    client.queue_put("q", key=key, attempts_max=2)
+    client.subscribe("n > 5", id="b", owner="bob")
+    client.publish({"id": 1, "n": 9})
+    assert held_up_by() == [("no_consumer",)] * 2
+    items = client.queue_receive("q").by_owner()
+    client.queue_nack("q", items["ann"], error="mailbox full", delay_s=30)
+    client.queue_ack("q", items["bob"])
+    assert held_up_by() == [("retrying",), ()]
+    cluster.advance(31)
+    client.queue_nack("q", client.queue_receive("q"), error="no such mailbox")
+    cluster.stop()
+    cluster.start()
+    assert held_up_by() == [("dead_letter",), ()]
+    assert "attempts so far: 2; last error: 'no such mailbox'" in str(client.explain("a", {"id": 1, "n": 9}))
+    assert list(client.queue_get("q")["problems"]) == ["dead_letters"]
+
+
+def test_a_queue_without_room_for_a_refused_batch_is_full_also_for_other_owners(cluster, client):
+    client.queue_put("q", owners=["ann"], backlog_max=3)
+    client.subscribe("n > 5", id="b", owner="bob")
+    client.publish({"n": 9})
+    assert "full" not in client.queue_get("q")["problems"]
+    with pytest.raises(BusyError), cluster.client(timeout_s=1) as impatient:
+        impatient.publish([{"n": 9}] * 3)
+    assert all("full" in client.explain(id, {"n": 9}).queues["q"].held_up_by for id in "ab")
+    client.queue_ack("q", client.queue_receive("q"))
+    assert client.queue_get("q")["problems"] == {}

@@ -1220,6 +1220,10 @@ export interface components {
             owner_prefix: string | null;
             /** @description The size of the events that its alerts keep. */
             pending_bytes: number;
+            /** @description A sentence for each, by code; the worst first. */
+            problems: {
+                [key: string]: string;
+            };
             queued: number;
             queued_per_s: number;
             /** @description Publications refused because it was full. */
@@ -1675,6 +1679,10 @@ export interface components {
             owners: string[] | null;
             /** @description The size of the events that its alerts keep. */
             pending_bytes: number;
+            /** @description A sentence for each, by code; the worst first. */
+            problems: {
+                [key: string]: string;
+            };
             queued: number;
             queued_per_s: number;
             /** @description Publications refused because it was full. */
@@ -1759,6 +1767,16 @@ export interface components {
          * @description What a queue would do with an event, for one subscription.
          */
         QueueOutcome: {
+            /**
+             * Held Up By
+             * @description What keeps notifications from the owner.
+             */
+            held_up_by: string[];
+            /**
+             * Is Waiting
+             * @description An earlier event of the key waits already.
+             */
+            is_waiting: boolean;
             /** Name */
             name: string;
             /**
@@ -2203,6 +2221,10 @@ export interface components {
             owners: string[] | null;
             /** @description The size of the events that its alerts keep. */
             pending_bytes: number;
+            /** @description A sentence for each, by code; the worst first. */
+            problems: {
+                [key: string]: string;
+            };
             queued: number;
             queued_per_s: number;
             /** @description Publications refused because it was full. */

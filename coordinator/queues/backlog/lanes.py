@@ -328,6 +328,13 @@ class Lanes:
         since_s = min(*times_s, math.inf if owner in self.leased else lane.since_s)
         return max(lane.due_s, self._clock.due_s(self.queue.defined.settings, since_s))
 
+    def retry_of(self, owner: str, now_s: float) -> tuple[int, float] | None:
+        """Return the notification for whose retry an owner's others wait, and the seconds until then."""
+        if (lane := self._lanes.get(owner)) is None or lane.due_s <= now_s:
+            return None
+        first = next(filter(self.queue.deliverable, itertools.islice(lane.pending, lane.start, None)), None)
+        return None if first is None else (first, lane.due_s - now_s)
+
     def reschedule(self, ends_delays: bool) -> Steps[None]:
         """Apply the present time of digests to the held lanes, and perhaps end their retry delays."""
         held, self._held = self._held, []

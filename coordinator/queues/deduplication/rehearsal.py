@@ -19,6 +19,7 @@ from pubsub_cluster.alerts.packing import unpack
 from pubsub_cluster.alerts.transitions import (
     BLANK,
     PENDING,
+    UNKNOWN_TIME,
     Alarm,
     Alert,
     NotificationState,
@@ -51,6 +52,8 @@ class Verdict(NamedTuple):
     waits_for: WaitsFor | None = None
     detail: str = ""
     found_us: int | None = None  # when the earlier notification was queued
+    is_waiting: bool = False  # an earlier event of the key waits already
+    held_up_by: tuple[str, ...] = ()
 
 
 class Subject(NamedTuple):
@@ -157,13 +160,18 @@ def _of_match(policy: Policy, before: Alert, after: Stored, now: Now) -> Verdict
     if after.alarm in PENDING:
         is_listening = after.alarm == Alarm.LISTENING
         until_us = (now.at_us if is_listening else after.since_us) + policy.hold_us
+        waits_for: WaitsFor = "hold"
         if cools_until_us is not None and cools_until_us > until_us:
-            return Verdict("waiting", cools_until_us, "silence" if is_listening else "cooldown")
-        return Verdict("waiting", until_us, "silence" if is_listening else "hold")
+            until_us, waits_for = cools_until_us, "cooldown"
+        is_waiting = before.alarm in PENDING and not is_listening and before.since_us == after.since_us
+        return Verdict("waiting", until_us, "silence" if is_listening else waits_for, is_waiting=is_waiting)
     if before.notification == NotificationState.DEAD:
         return Verdict("dead_letter")
     if before.is_reported and not policy.repeats:
-        return Verdict("already_reported", found_us=before.reported_us or None)
+        is_open = before.alarm == Alarm.OPEN and before.since_us != UNKNOWN_TIME
+        return Verdict(
+            "already_reported", found_us=before.reported_us or (before.since_us if is_open else None)
+        )
     return Verdict("cooldown", cools_until_us)
 
 

@@ -130,6 +130,7 @@ class QueueSummary(Struct, kw_only=True):
     event_time: bool
     silence_s: float | None
     outage_s: float | None
+    problems: Annotated[dict[str, str], Meta(description="A sentence for each, by code; the worst first.")]
     in_outage: Annotated[bool, Meta(description="No key has matched for `outage_s`.")]
     webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the queue hands out and posts nothing.")]

@@ -119,7 +119,7 @@ def name_finding(predicate: Predicate, text: str, schema: Schema) -> Mistake | N
         return None
     return Mistake(
         "bare_word",
-        f"{cited(predicate.attribute)[1:-1]} is compared with the attribute {cited(name)[1:-1]}",
+        f"the rule compares {cited(predicate.attribute)[1:-1]} with the attribute {cited(name)[1:-1]}",
         f"{_instead_of(name)}. If you mean the attribute, put it in backquotes.",
     )
 
