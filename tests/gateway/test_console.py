@@ -116,7 +116,7 @@ def test_a_digest_needs_no_consumer_until_it_is_due(http):
         http.put(f"/v1/queues/{name}", json={"digest_s": digest_s}).raise_for_status()
     http.post("/v1/events", json={"x": 1}).raise_for_status()
     found = http.get("/console/queues?order=name").json()["items"]
-    assert [one["state"] for one in found] == ["collecting", "no consumer"]
+    assert [one["state"] for one in found] == ["collecting", "no_consumer"]
 
 
 def test_no_script_parses_html():
@@ -132,3 +132,47 @@ def test_a_mistyped_rule_is_refused_and_a_confirmed_one_survives_the_editor(http
     draft = http.get("/console/draft?id=one").json()
     assert draft["text"] == 'price > STRING "100"'
     assert http.put("/console/draft", json=draft | {"text": draft["text"] + " AND x = 1"}).status_code == 200
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["city = Berlin", "rooms IN [1, 3]", "zip = 01234", "t LIKE '%a%'", "city:Berlin", "Berlin",
+     "n IN (1,000)", "city = `Berlin`", "t LIKE STRING '%a%'", "n BETWEEN 3 AND 1", "n > 2 AND n < 1",
+     "cancelled", '{"attr": "t", "op": "like", "value": "%a%"}', '{"attr": "n", "op": "=", "value": 1}'],
+)  # fmt: skip
+def test_a_filter_gets_the_refusal_or_the_warnings_of_an_expression(http, text):
+    alone = http.post("/console/draft", json={"id": "alone", "text": text}).json()
+    draft = {"id": "search", "dialect": "search", "text": "flat", "filter": text}
+    previewed, saved = (http.post(f"/console/{path}", json=draft).json() for path in ("preview", "draft"))
+    if "condition" in alone:
+        assert previewed["condition"] == saved["condition"] == f"in `filter`: {alone['condition']}"
+        return
+    expected = {one for one in alone["warnings"] if "on every event" not in one}  # the search is indexed
+    assert expected <= {one["message"] for one in previewed["warnings"]} and expected <= set(
+        saved["warnings"]
+    )
+    reopened = http.get("/console/draft?id=search").json()
+    http.put("/console/draft", json=reopened | {"text": "loft"}).raise_for_status()
+    assert http.get("/console/draft?id=search").json()["filter"] == reopened["filter"]
+
+
+def test_a_queue_counts_the_subscriptions_that_it_takes(http, served):
+    settings = {"all": {}, "staff": {"owner_prefix": "staff/"}, "anns": {"owners": ["ann"]}}
+    for name, one in settings.items():
+        http.put(f"/v1/queues/{name}", json=one).raise_for_status()
+    load(http, **{f"s{n}": {"expr": "x = 1", "owner": f"staff/{n % 700}"} for n in range(2_500)})
+    anns = {"expr": "x = 1", "owner": "ann"}
+    load(http, off=anns | {"enabled": False}, named=anns | {"queue": "anns"}, gone=anns)
+    http.delete("/v1/subscriptions/gone").raise_for_status()
+    counts = [tuple(http.get(f"/console/queue-subscriptions?name={one}").json().values()) for one in settings]
+    assert counts == [(0, 2_501, True), (0, 2_500, True), (1, 1, True)]
+    with tenant_client(served, http.get("/v1/whoami").json()["tenant"], ["subscriber"], "ann") as bound:
+        assert [bound.get(f"/console/queue-subscriptions?name={one}").status_code for one in settings] == [
+            403,
+            403,
+            200,
+        ]
+        assert bound.get("/console/at-stake?id=s1").is_client_error
+    with tenant_client(served, "counts-elsewhere", ["subscriber"]) as other:
+        other.put("/v1/queues/all", json={}).raise_for_status()
+        assert other.get("/console/queue-subscriptions?name=all").json()["others"] == 0

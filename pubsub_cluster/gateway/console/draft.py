@@ -7,16 +7,19 @@ from typing import Any, Self
 
 import msgspec
 
-from pubsub_cluster.base.errors import ExpressionError, WindowError
+from pubsub_cluster.base.errors import CallerError, ExpressionError, WindowError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.calls.changes import expression_json
 from pubsub_cluster.gateway.api.models import Name, RequestBody
 from pubsub_cluster.gateway.api.subscriptions import present_state
 from pubsub_cluster.gateway.api.times import time_text
 from pubsub_cluster.gateway.console import expression_text
 from pubsub_cluster.gateway.console.search_form import SearchForm
+from pubsub_cluster.language.lint.findings import COST_CODE, Finding
 from pubsub_cluster.language.record import WINDOW_KEYS, State, about_clear_when
+from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.python_form import to_json
-from pubsub_cluster.language.timestamps import parse_timestamp
+from pubsub_cluster.language.timestamps import read_time, validity_us
 
 READING = "dialect", "settings"
 """The fields of a draft that say how its texts are read."""
@@ -54,14 +57,23 @@ class Draft(RequestBody):
         fields |= expression_text.editable_pair(found["expr"], found.get("clear_when"), limits)
         return cls(**fields, metadata=metadata.decode(), state=present_state(found))
 
-    def expression(self) -> Any:
-        """Return the expression as the client takes it."""
-        return self._parsed(self.text, self.filter)
+    def expression(self, schema: Schema, limits: Limits) -> tuple[Any, list[Finding]]:
+        """Return the expression as the client takes it, and the warnings about its filter's text."""
+        if not self.filter.strip():
+            return self._parsed(self.text), []
+        if self.dialect != "search":
+            remedy = "Choose the dialect “Search box”, or move the filter into the expression."
+            raise ExpressionError("only a search has a `filter`", remedy=remedy)
+        try:
+            rest, findings = _checked(expression_text.parse(self.filter, ""), schema, limits)
+        except CallerError as error:
+            error.condition = f"in `filter`: {error.condition}"
+            raise
+        return self._parsed(self.text, rest), findings
 
-    def _parsed(self, text: str, filter_text: str = "") -> Any:
+    def _parsed(self, text: str, rest: dict[str, Any] | None = None) -> Any:
         if self.dialect != "search":
             return expression_text.parse(text, self.dialect)
-        rest = to_json(filter_text) if filter_text.strip() else None
         return SearchForm(text, self.settings or {}, rest).expression()
 
     def differs(self, other: Draft, *names: str) -> bool:
@@ -84,7 +96,7 @@ class Draft(RequestBody):
         fields: dict[str, Any] = {} if self.enabled is None else {"enabled": self.enabled}
         for name in WINDOW_KEYS:
             if (text := getattr(self, name)) is not None:
-                fields[name] = parse_timestamp(f"`{name}`", text.strip() or None)
+                fields[name] = _instant_us(name, text.strip())
         start, end = map(fields.get, WINDOW_KEYS)
         if start is not None and end is not None and end <= start:
             raise WindowError("`valid_until` must be later than `valid_from`")
@@ -99,6 +111,26 @@ class Draft(RequestBody):
                 remedy = 'Write it like {"title": "Late flights"}, or leave it empty.'
                 raise ExpressionError(f"the metadata is not a JSON object: {error}", remedy=remedy) from None
         return fields
+
+
+def _checked(written: Any, schema: Schema, limits: Limits) -> tuple[dict[str, Any], list[Finding]]:
+    """Check a filter as it was typed, since many mistakes show only in the text; return its JSON form."""
+    from pubsub_cluster.preview.run import Candidate  # slow: loads the tuner's cost model
+
+    candidate = Candidate(expression_json(written), schema, limits)
+    findings = [one for one in candidate.findings if one.code != COST_CODE]  # the search may be indexed
+    return to_json(candidate.tree) if isinstance(written, str) else written, findings
+
+
+def _instant_us(name: str, text: str) -> int | None:
+    """A number stands only for a stored time that has no text; otherwise it is a year, or in another unit."""
+    if re.fullmatch(r"-?[0-9]{17,19}", text) and time_text(int(text)) is None:
+        return int(text)
+    if text and read_time(text) is None:
+        remedy = "Write it like 2030-01-31 or 2030-01-31T12:00Z."
+        raise WindowError(f"`{name}` is neither a date nor a time", seen=text, remedy=remedy)
+    instant_us: int | None = validity_us(f"`{name}`", text or None)
+    return instant_us
 
 
 def _as_in_browser(value: object) -> object:

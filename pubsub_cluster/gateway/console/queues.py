@@ -2,29 +2,34 @@
 
 from __future__ import annotations
 
-import math
-import time
+import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
 import msgspec
 
+from pubsub_cluster.base.errors import UnknownQueueError
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.queue_items import QueueItems
-from pubsub_cluster.coordinator.queues.backlog.digest_times import next_local_time
+from pubsub_cluster.protocol.queues import RECEIVE_MAX
 
 QUEUES_SHOWN = 100
 NOTIFICATIONS_SHOWN, ALARMS_SHOWN = 20, 100
 EVENT_BYTES_SHOWN = 4 << 10
-FAILING_S = 60.0
 IDLE_PER_S = 0.05
-LISTING_S = 2.0  # how old the figures may be by the time they are used
+COUNTING_S_MAX = 3.0
 Order: TypeAlias = Literal["attention", "backlog", "oldest", "name"]
 _SUMMED = ("backlog", "leased", "dead_letters", "dropped", "refused", "queued_per_s", "acknowledged_per_s")
-_PROBLEMS = {"suspended": 0, "full": 1, "failing": 2, "no consumer": 3}
+_PROBLEMS = {"suspended": 0, "full": 1, "failing": 2, "no_consumer": 3}
 _SORT_KEYS: dict[Order, Callable[[dict[str, Any]], Any]] = {
-    "attention": lambda one: (_PROBLEMS.get(one["state"], 4), -one["dead_letters"], -one["backlog"]),
+    "attention": lambda one: (
+        _PROBLEMS.get(one["state"], 4),
+        not one["problems"],
+        -one["dead_letters"],
+        -one["backlog"],
+    ),
     "backlog": lambda one: -one["backlog"],
     "oldest": lambda one: -(one["oldest_age_s"] or 0),
     "name": lambda one: one["name"],
@@ -73,6 +78,47 @@ async def active(client: AsyncClient, name: str, owner: str, after: str) -> dict
     return {"items": items, "next": following}
 
 
+async def at_stake(client: AsyncClient, id: str, owner: str, named: list[str] | None) -> dict[str, Any]:
+    """Count a subscription's open alarms, and its waiting notifications that a change of it would withdraw.
+
+    Neither is indexed by subscription, so counting stops after a while. Then ``is_complete`` is false.
+    """
+    found = {"alarms": 0, "waiting": 0, "is_complete": False}
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(COUNTING_S_MAX):
+            # The others count too: an alert finishes in the queue where it began.
+            for queue in sorted(await client.queue_list(), key=lambda one: one["name"] not in (named or ())):
+                with contextlib.suppress(UnknownQueueError):
+                    if queue["notify_cleared"] and queue["remembered"]:
+                        found["alarms"] += await _count_alarms(client, queue["name"], id, owner)
+                    elif _withdraws(queue):
+                        found["waiting"] += await _count_waiting(client, queue["name"], id, owner)
+            found["is_complete"] = True
+    return found
+
+
+def _withdraws(queue: dict[str, Any]) -> bool:
+    is_checked = queue["key"] or queue["digest_s"] or queue["digest_at"]
+    return bool(queue["backlog"] and is_checked and not queue["notify_cleared"])
+
+
+async def _count_alarms(client: AsyncClient, name: str, id: str, owner: str) -> int:
+    count, after = 0, None
+    while True:
+        alarms, after = await client.queue_active_page(name, owner, after=after, max=RECEIVE_MAX)
+        count += sum(one.id == id for one in alarms)
+        if after is None:
+            return count
+
+
+async def _count_waiting(client: AsyncClient, name: str, id: str, owner: str) -> int:
+    count = after = 0
+    while items := await client.queue_waiting(name, owner=owner, after=after, max=RECEIVE_MAX, raw=True):
+        # A notification that another of the owner's subscriptions has found goes out anyway.
+        count, after = count + sum(list(one.ids) == [id] for one in items), items[-1].sequence
+    return count
+
+
 async def _page(read: Callable[..., Awaitable[QueueItems]], after: int) -> tuple[list[Any], int | None]:
     """Return some notifications, and the `after` of the next page if there is one."""
     items = await read(after=after, max=NOTIFICATIONS_SHOWN, raw=True)
@@ -87,30 +133,14 @@ async def _page(read: Callable[..., Awaitable[QueueItems]], after: int) -> tuple
 
 
 def _state(queue: dict[str, Any]) -> str:
-    if queue["suspended"]:
-        return "suspended"
-    if queue["backlog"] + queue["dead_letters"] >= queue["backlog_max"]:
-        return "full"
-    is_idle = queue["acknowledged_per_s"] < IDLE_PER_S
-    error_age_s = time.time() - queue["last_error"]["at"] / 1e6 if queue["last_error"] else math.inf
-    if not queue["backlog"]:
-        if is_idle and queue["dead_letters"]:
-            return "failing" if error_age_s < FAILING_S else "dead letters"
-        return "empty" if is_idle else "active"
-    # What failed may still be waiting; retries can be hours apart.
-    if error_age_s <= (queue["oldest_age_s"] or 0) + LISTING_S and (error_age_s < FAILING_S or is_idle):
-        return "failing"
-    if queue["webhook"] or queue["consumers"]:
+    """Return the code of a queue's worst problem, or else what it is doing."""
+    if queue["problems"]:
+        return str(next(iter(queue["problems"])))
+    if queue["acknowledged_per_s"] >= IDLE_PER_S:
         return "active"
-    return "collecting" if _is_collecting(queue) else "no consumer"
-
-
-def _is_collecting(queue: dict[str, Any]) -> bool:
-    """Return whether even the oldest notification still waits for its digest, so no consumer is needed."""
-    now_s, age_s = time.time(), queue["oldest_age_s"] or 0
-    if queue["digest_at"] is None:
-        return bool(age_s < queue["digest_s"])
-    return now_s < next_local_time(queue["digest_at"], queue["time_zone"], int(now_s - age_s))
+    if not queue["backlog"]:
+        return "empty"
+    return "active" if queue["webhook"] or queue["consumers"] else "collecting"
 
 
 def _shortened(event: bytes) -> str:

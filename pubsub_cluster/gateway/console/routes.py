@@ -26,6 +26,7 @@ from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.health.status import health
+from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.subscription import compile_within_budget
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.clear_conditions import check_condition
@@ -128,6 +129,19 @@ async def console_queue_settings(caller: CurrentCaller, name: str) -> dict[str, 
     return {"stored": stored, "tag": tag}
 
 
+@router.get("/queue-subscriptions")
+async def console_queue_subscriptions(caller: CurrentCaller, name: str) -> dict[str, Any]:
+    """Count the subscriptions that a queue takes."""
+    return (await caller.client.tagged_queue(name, "count"))[0]
+
+
+@router.get("/at-stake")
+async def console_at_stake(caller: CurrentCaller, id: str) -> dict[str, Any]:
+    """Count the alarms and notifications that a change of a subscription may end."""
+    found = await describe(caller.client, id)
+    return await queues.at_stake(caller.client, id, found["owner"], found["queue"])
+
+
 @router.get("/draft")
 async def console_open(caller: CurrentCaller, id: str) -> Draft:
     """Return a subscription for editing."""
@@ -138,15 +152,16 @@ async def console_open(caller: CurrentCaller, id: str) -> Draft:
 @body_needs(Op.SUBSCRIBE)
 async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, Any]:
     """Create a subscription; an existing id is an error."""
+    expression, findings = await _expression_of(draft, caller)
     made = await caller.client.subscribe(
-        await asyncio.to_thread(draft.expression),
+        expression,
         clear_when=draft.condition(),
         id=draft.id or None,
         owner=draft.owner or None,
         retained=0,
         **draft.fields(),
     )
-    return _saved(made)
+    return _saved(made, findings)
 
 
 @router.put("/draft")
@@ -158,17 +173,23 @@ async def console_update(caller: CurrentCaller, draft: Draft) -> dict[str, Any]:
     """
     stored = Draft.of(await describe(caller.client, draft.id), await caller.limits())
     fields = {name: value for name, value in draft.fields().items() if draft.differs(stored, name)}
+    findings: list[Finding] = []
     if draft.differs(stored, "text", "filter", *READING):
-        fields["expression"] = await asyncio.to_thread(draft.expression)
+        fields["expression"], findings = await _expression_of(draft, caller)
     if draft.clear_when is not None and draft.differs(stored, "clear_when", *READING):
         fields["clear_when"] = draft.condition()
     if not fields:
         return {"id": draft.id, "warnings": []}
-    return _saved(await caller.client.update(draft.id, if_revision=draft.revision, **fields))
+    return _saved(await caller.client.update(draft.id, if_revision=draft.revision, **fields), findings)
 
 
-def _saved(result: Subscription) -> dict[str, Any]:
-    return {"id": result.id, "warnings": [one.message for one in result.warnings]}
+async def _expression_of(draft: Draft, caller: CurrentCaller) -> tuple[Any, list[Finding]]:
+    return await asyncio.to_thread(draft.expression, await caller.client.schema_show(), await caller.limits())
+
+
+def _saved(result: Subscription, findings: list[Finding]) -> dict[str, Any]:
+    messages = dict.fromkeys(one.message for one in (*findings, *result.warnings))
+    return {"id": result.id, "warnings": list(messages)}
 
 
 @router.delete("/draft")
@@ -183,8 +204,9 @@ async def console_delete(caller: CurrentCaller, id: str) -> dict[str, str]:
 async def console_preview(request: Request, caller: CurrentCaller, draft: Draft) -> dict[str, Any]:
     """Test a draft on recent events."""
     async with evaluation_turn(request):
-        expression = await asyncio.to_thread(draft.expression)
+        expression, findings = await _expression_of(draft, caller)
         found = await caller.client.preview(expression, examples=1, time_limit_s=TIME_LIMIT_S)
+        found = replace(found, warnings=tuple(dict.fromkeys((*findings, *found.warnings))))
         if (condition := draft.condition()) is not None:
             schema, limits = await caller.client.schema_show(), await caller.limits()
             rule = await asyncio.to_thread(compile_within_budget, expression_json(expression), schema, limits)

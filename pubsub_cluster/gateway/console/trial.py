@@ -16,6 +16,7 @@ from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import EventError, LimitError, UnknownIdError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.calls.changes import expression_json
+from pubsub_cluster.calls.queue_outcomes import QueueOutcomes
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.subscriptions import present_state
 from pubsub_cluster.gateway.console import reasons
@@ -90,13 +91,14 @@ class Trial:
             step = await scan_step(self.client, query, owner, following, ITEMS_PER_STEP)
             following, scanned = step["next"], scanned + step["scanned"]
             ranked = await asyncio.to_thread(self._ranked, step["items"])
-            valid = await self._active([item["id"] for item in ranked if not item["misses"]])
+            states = await self._states([item["id"] for item in ranked if not item["misses"]])
+            valid = {id for id, state in states.items() if state == "active"}
             match_count, missed_count = match_count + len(valid), missed_count + len(ranked) - len(valid)
             matches = [*matches, *(item for item in ranked if item["id"] in valid)][:MATCHES_SHOWN]
             misses += [item for item in ranked if item["id"] not in valid]
             misses = sorted(misses, key=lambda item: (item["misses"], -item["conditions"]))[:misses_max]
         return {
-            "misses": await asyncio.to_thread(self._explained, misses),
+            "misses": await self._with_queues(misses),
             "matches": await self._with_queues(matches),
             "match_count": match_count,
             "miss_count": missed_count,
@@ -104,18 +106,21 @@ class Trial:
             "scanned": scanned,
         }
 
-    async def _with_queues(self, matches: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        """Explain some matches, and add what the queues would do with each."""
-        results = await asyncio.to_thread(self._explained, matches)
+    async def _with_queues(self, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Explain some matches or misses, and add the state of each and what the queues would do with it."""
+        results = await asyncio.to_thread(self._explained, items)
+        states = await self._states([item["id"] for item in items])
         for result in results:
+            result["state"] = states.get(result["id"], "active")
             with contextlib.suppress(UnknownIdError, LimitError):  # removed meanwhile, or too large to send
-                if queues := await self.client.explain_queues(result["id"], self.event_json, holds=True):
-                    result |= queues.to_json()
+                holds = not result["misses"]
+                queues = await self.client.explain_queues(result["id"], self.event_json, holds=holds)
+                result |= (queues or QueueOutcomes()).to_json()
         return results
 
-    async def _active(self, ids: list[str]) -> set[str]:
+    async def _states(self, ids: list[str]) -> dict[str, str]:
         described = await self.client.describe_many(ids)
-        return {one["id"] for one in described if isinstance(one, dict) and present_state(one) == "active"}
+        return {one["id"]: present_state(one) for one in described if isinstance(one, dict)}
 
     def _ranked(self, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """Add ``misses`` and ``conditions``: missing one condition of five is nearer than one of one."""

@@ -120,6 +120,7 @@ def test_spaces_around_names_are_removed_or_shown(page, visit, client, expect):
     owners = page.get_by_label("Owners", exact=True)
     expect(owners).to_have_value("bob␣")
     owners.fill("bob␣\n tom \n ")
+    page.get_by_label("Once for each key").check()
     page.get_by_label("Key", exact=True).fill("id ")
     click(page, "Save")
     expect(page.get_by_text("Saved mail.")).to_be_visible()
@@ -210,7 +211,72 @@ def test_edits_keep_the_named_queues_and_the_watched_attributes(page, visit, cli
     visit("Queues")
     click(page, "mail")
     click(page, "Edit")
-    page.get_by_label("Notify of new keys only").check()
+    page.get_by_label("Only new keys").check()
     click(page, "Save")
-    expect(page.get_by_text("Each owner once, of new keys only")).to_be_visible()
+    expect(page.locator("dd", has_text="Only new keys")).to_be_visible()
     assert client.queue_get("mail")["watch"] == ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("city = Berlin", "compares city with the attribute Berlin"),
+        ("rooms IN [1, 3]", "is an interval"),
+        ("title LIKE '%loft%'", "plain character in LIKE"),
+    ],
+)
+def test_a_filter_is_refused_like_an_expression(page, visit, client, expect, text, message):
+    visit("Subscriptions")
+    click(page, "New subscription")
+    page.get_by_label("Expression").fill(text)
+    expect(page.get_by_role("alert")).to_contain_text(message)
+    expect(page.get_by_role("alert")).not_to_contain_text("Python")
+    page.get_by_label("Dialect").select_option("search")
+    page.get_by_label("Expression").fill("flat")
+    page.get_by_role("textbox", name="Filter").fill(text)
+    with page.expect_response("**/console/draft"):
+        click(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text(re.compile(f"In “Filter”: .*{message}"))
+    page.get_by_label("Dialect").select_option("sql")
+    expect(page.get_by_role("alert")).to_contain_text("Only a search has a “Filter”")
+    assert not list(client.subscriptions())
+
+
+def test_wrong_input_is_refused_in_the_pages_words(page, visit, client, expect):
+    visit("Subscriptions")
+    click(page, "New subscription")
+    page.get_by_label("Expression").fill("n = 1")
+    expect(page.get_by_text(re.compile(r"no recent events|of \d+ recent"))).to_be_visible()
+    for text, message in ("2030", "is neither a date nor a time"), ("2030-01-01T12:00", "has no time zone"):
+        page.get_by_label("Valid from").fill(text)
+        click(page, "Save")
+        expect(page.get_by_role("alert")).to_contain_text(f"“Valid from” {message}")
+        expect(page.get_by_role("alert")).not_to_contain_text("Python")
+    page.once("dialog", lambda dialog: dialog.accept())
+    visit("Queues")
+    click(page, "New queue")
+    page.get_by_label("Name", exact=True).fill("hook")
+    for typed, message in (
+        ({"Webhook URL": "http://127.0.0.1:1/", "Webhook headers": "A: 1\na: 2"}, "given twice"),
+        ({"Webhook URL": ""}, "has headers, but no URL"),
+        ({"Webhook headers": "", "Or at a fixed time": "8 am"}, "is not a time of day"),
+    ):
+        for label, text in typed.items():
+            page.get_by_label(label, exact=True).fill(text)
+        click(page, "Save")
+        expect(page.get_by_role("alert")).to_contain_text(message)
+        expect(page.get_by_role("alert")).not_to_contain_text("YAML")
+    assert not client.queue_list() and not list(client.subscriptions())
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test_the_next_rule_opens_with_its_id_in_sight(page, visit, client, expect, size):
+    page.set_viewport_size(SIZES[size])
+    client.subscribe_many({"id": name, "expr": "n = 1"} for name in ("first", "second"))
+    visit("Subscriptions")
+    click(page, "first")
+    page.get_by_role("heading", name="Preview").scroll_into_view_if_needed()
+    click(page, "second")
+    expect(page.get_by_label("Id", exact=True)).to_have_value("second")
+    for label in "Id", "Owner":
+        expect(page.get_by_label(label, exact=True)).to_be_in_viewport(ratio=0.99)

@@ -14,7 +14,7 @@ FACTS = {
     "Overview": ["957", "11 in 4 queues", "Swapped to index generation 2"],
     "Subscriptions": [f'price > 100 AND note = "{MARKUP}', "Paused"],
     "Queues": [f"mailbox full{MARKUP}", "HTTP 422", "Due in 24 h"],
-    "Try an event": ["Queue daily: waiting in the digest", f'[note is "{MARKUP}"]'],
+    "Try an event": ["Queue daily: would wait in the digest", f'[note is "{MARKUP}"]'],
     "Live tail": [f'"note":"{MARKUP}"'],
     "Tuner": ["Table created", "c0, c1, c2"],
 }

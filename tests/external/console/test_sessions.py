@@ -4,12 +4,13 @@ import contextlib
 import http.client
 import os
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
 from pubsub_cluster import AuthenticationError, Cluster
-from pubsub_cluster.gateway.login_links import FOLDER, new_login_link
+from pubsub_cluster.gateway.login_links import FOLDER, LINK_VALID_S, new_login_link
 from tests.external.servers import free_ports
 from tests.support.gateways import make_certificate
 
@@ -107,3 +108,50 @@ def test_unsaved_edits_outlast_an_expired_token(page, cluster, client, expect, s
     sign_in(page, client.temporary_token()["token"])
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("cell", name="n = 1")).to_be_visible()
+
+
+@pytest.mark.parametrize("width", [1280, 390])
+def test_the_header_names_the_account_that_a_save_uses(page, cluster, client, expect, screenshot, width):
+    page.set_viewport_size({"width": width, "height": 800})
+    first, second = (
+        client.account_add(f"{one}{width}", tenant=one, roles=["subscriber"]) for one in ("a", "b")
+    )
+    page.goto(f"{cluster.started['http']['url']}/#subscriptions")
+    sign_in(page, first["token"])
+    page.get_by_role("button", name="New subscription").click()
+    page.get_by_label("Id", exact=True).fill(f"moved{width}")
+    page.get_by_label("Expression").fill("n = 1")
+    client.account_revoke(f"a{width}")
+    expect(page.locator("#account")).to_have_text("Signed out")
+    sign_in(page, "wrong")
+    sign_in(page, second["token"])
+    expect(page.locator("#account")).to_have_text(f"b{width} · b")
+    expect(page.locator("#account")).to_be_visible()
+    expect(page.get_by_text(f"You are now b{width} of the tenant b.")).to_be_in_viewport()
+    screenshot(f"other-account-{width}")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_text(f"Saved moved{width}.")).to_be_visible()
+    with cluster.client(tenant="b") as other:
+        assert other.describe(f"moved{width}")["enabled"]
+
+
+def test_a_link_works_once_within_its_hour_for_a_session_of_twelve(page, cluster, client, expect):
+    def link_of_age(age_s):
+        link = new_login_link(cluster.data_dir, cluster.started["http"]["url"])
+        for pending in (cluster.data_dir / FOLDER).iterdir():
+            os.utime(pending, (time.time() - age_s,) * 2)
+        return link
+
+    page.goto(link_of_age(LINK_VALID_S + 1))
+    expect(page.get_by_role("alert")).to_contain_text("unknown, used or expired")
+    page.goto(link := link_of_age(LINK_VALID_S - 120))
+    expect(page.get_by_role("heading", name="Overview")).to_be_visible()
+    name = page.locator("#account").inner_text().partition(" ")[0]
+    [expires_at] = [one["expires_at"] for one in client.account_list() if one["name"] == name]
+    assert expires_at - time.time() == pytest.approx(12 * 3600, abs=600)
+
+    page.evaluate("token => (sessionStorage.token = token)", client.temporary_token(valid_s=1)["token"])
+    expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
+    expect(page.locator("#account")).to_be_empty()
+    page.goto(link)
+    expect(page.get_by_role("alert")).to_contain_text("unknown, used or expired")

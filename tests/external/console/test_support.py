@@ -29,7 +29,7 @@ def test_a_popular_event_shows_the_named_owners_rules(page, visit, client, expec
     expect(matches).to_have_count(81)
     page.get_by_label("Owner").fill("dayly/anna ")
     page.keyboard.press("Enter")
-    expect(matches.locator(".badge")).to_have_text(["Match", "No queue takes this owner"])
+    expect(matches.locator(".badge")).to_have_text(["Match", "No queue takes it"])
     expect(page.get_by_role("region", name="Nearest misses").locator(".reason")).to_have_count(12)
     screenshot("owners-matches")
     page.get_by_label("Owner").fill("anna")
@@ -59,6 +59,25 @@ def test_the_tail_shows_or_counts_what_it_missed(page, visit, client, expect, sc
     page.context.set_offline(False)
     expect(page.get_by_text("Events may be missing")).to_be_in_viewport()
     screenshot("tail-gap")
+
+
+@pytest.mark.parametrize("width", [1280, 390])
+def test_the_tail_shows_the_filtered_rule_first_and_opens_the_others(
+    page, visit, client, expect, screenshot, width
+):
+    page.set_viewport_size({"width": width, "height": 800})
+    client.subscribe_many({"id": f"a-long-name-{n}", "expr": "n > 0", "owner": f"u{n}"} for n in range(9))
+    visit("Live tail")
+    for label, text, first in ("Notified owner", "u7", 7), ("Matched subscription", "a-long-name-8", 8):
+        page.get_by_label(label).fill(text)
+        with page.expect_response(re.compile(f"={text}")):
+            page.keyboard.press("Enter")
+        client.publish({"n": 1, "title": "A flat with three rooms and a balcony"})
+        expect(page.locator("tbody a").first).to_have_text(f"a-long-name-{first}")
+    expect(page.get_by_role("button", name="Explain")).to_be_in_viewport(ratio=0.99)
+    screenshot(f"tail-{width}")
+    page.get_by_role("button", name="and 6 more").click()
+    expect(page.get_by_role("region", name="Matches")).to_contain_text("9 subscriptions")
 
 
 def test_a_failing_webhook_over_https_is_tried_again_and_gets_a_new_secret(

@@ -187,10 +187,12 @@ def test_a_tried_event_says_what_each_queue_would_do(page, visit, client, expect
     page.get_by_label("Event", exact=True).fill(json.dumps(event))
     page.keyboard.press("Control+Enter")
     ann, bob, misspelt = (page.locator(".reason").nth(at) for at in range(3))
-    expect(ann).to_contain_text(re.compile(r"Queue daily: waiting in the digest until .* 08:00:00 CES?T"))
-    expect(ann).to_contain_text("Queue instant: not taken")
-    expect(bob.locator(".badge")).to_have_text(["Match", "Already reported"])
-    expect(misspelt.locator(".badge")).to_have_text(["Match", "No queue takes this owner"])
+    expect(ann).to_contain_text(
+        re.compile(r"Queue daily: already waiting in the digest until .* 08:00:00 CES?T")
+    )
+    expect(ann).to_contain_text("Other queues: instant")
+    expect(bob.locator(".badge")).to_have_text(["Match", "Already waiting", "No consumer"])
+    expect(misspelt.locator(".badge")).to_have_text(["Match", "No queue takes it"])
     expect(page.locator("main b, main img")).to_have_count(0)
     screenshot("queue-outcomes")
 
@@ -309,7 +311,7 @@ def test_open_alarms_are_shown_and_an_edit_keeps_a_hold_of_zero(page, visit, cli
     ("label", "setting", "shown"),
     [
         ("Hold an alarm", "hold_s", "The events\u2019 own"),
-        ("report silence", "silence_s", "Reports silence after"),
+        ("Report silence", "silence_s", "Reports silence after"),
     ],
 )
 def test_a_queue_gets_event_time_or_silence(page, visit, client, expect, screenshot, label, setting, shown):
@@ -317,9 +319,11 @@ def test_a_queue_gets_event_time_or_silence(page, visit, client, expect, screens
     visit("Queues")
     page.get_by_text("timed", exact=True).click()
     page.get_by_role("button", name="Edit").click()
+    page.get_by_label("falls silent" if setting == "silence_s" else "begins to match").check()
     page.get_by_label(label).fill("900")
     page.get_by_label("Forget the order").fill("600")
-    page.get_by_label("own time").set_checked(setting == "hold_s")
+    if setting == "hold_s":
+        page.get_by_label("own time").check()
     screenshot(f"{setting}-editor")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text(shown, exact=True)).to_be_visible()
@@ -331,6 +335,7 @@ def test_a_queue_gets_event_time_or_silence(page, visit, client, expect, screens
 def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, screenshot):
     visit("Queues")
     page.get_by_role("button", name="New queue").click()
+    page.get_by_label("Each time a key begins").check()
     typed = {"Name": "hook", "Owners": f"ann\n{MARKUP}", "Key": "id", "Or at a fixed time": "Mon 08:00"}
     typed |= {"Webhook URL": "http://127.0.0.1:1/", "Webhook headers": "X-Key: a: b"}
     for label, text in typed.items():

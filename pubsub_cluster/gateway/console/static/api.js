@@ -4,6 +4,14 @@ import { errorNotice, fill, problem } from "./dom.js";
 
 const READ_TIMEOUT_MS = 10_000;
 const WRITE_TIMEOUT_MS = 45_000;
+// The parts of the cluster's remedies that only a program, a file or a command can follow.
+const FOR_PROGRAMS = [
+  /; (?:in Python|of a Python condition|the option is),? .*(?=\.$)/,
+  / In YAML, .*/,
+  /The fields are: [^.]*\./,
+  /The queue keeps its other settings.*/,
+  /, or reset them: .*(?=\.$)/,
+];
 
 /** The tab's token, and callbacks for its rejection and for the state of the connection. */
 export const session = {
@@ -49,6 +57,7 @@ export async function send(method, path, body, signal, headers = {}) {
   session.onConnection(result.code !== "no_reply");
   if (response?.ok) return result;
   const error = Object.assign(new Error(result.condition), result);
+  for (const part of FOR_PROGRAMS) error.remedy &&= error.remedy.replace(part, "");
   if (error.status === 401 && path !== "v1/login") session.onRejected(error);
   throw error;
 }

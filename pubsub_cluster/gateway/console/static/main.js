@@ -31,7 +31,9 @@ const VIEWS = [
 const main = document.querySelector("main");
 const signOutButton = document.querySelector("#sign-out");
 const aboutSession = slot();
+const account = document.querySelector("#account");
 let identity = null;
+let shownView;
 let currentView = new AbortController();
 
 function leaveView() {
@@ -49,6 +51,7 @@ async function navigate() {
     try {
       session.token = (await send("POST", "v1/login", { code })).token;
       identity = null;
+      showHeader();
     } catch (error) {
       if (!session.token) return showSignIn(errorNotice(error));
       fill(aboutSession, errorNotice(error), notice("neutral", "This tab is still signed in as before."));
@@ -57,37 +60,38 @@ async function navigate() {
   if (!session.token) return showSignIn();
   if (identity) showView(signal);
   poll(signal, HEARTBEAT_MS, null, async () => {
-    const isFirst = !identity;
-    identity = await get("v1/whoami", {}, signal);
-    if (isFirst) showView(signal);
+    const token = session.token;
+    const found = await get("v1/whoami", {}, signal);
+    if (identity || token !== session.token) return;
+    identity = found;
+    showView(signal);
   });
 }
 
+const allowedViews = () => (identity ? VIEWS.filter((view) => view.allows(identity)) : []);
+
 function showView(signal) {
   const [path, query] = location.hash.slice(1).split("?");
-  const allowed = VIEWS.filter((view) => view.allows(identity));
-  const view = allowed.find((one) => one.path === path) ?? allowed[0];
-  showHeader(allowed, view);
+  const allowed = allowedViews();
+  shownView = allowed.find((one) => one.path === path) ?? allowed[0];
+  showHeader();
   const refusal = {
     condition: "this account can only publish",
     remedy: "Sign in as a subscriber or an operator.",
   };
-  fill(
-    main,
-    aboutSession,
-    view ? view.render({ identity, params: new URLSearchParams(query), signal }) : errorNotice(refusal),
-  );
+  const params = new URLSearchParams(query);
+  fill(main, aboutSession, shownView ? shownView.render({ identity, params, signal }) : errorNotice(refusal));
   main.focus({ preventScroll: true });
   scrollTo(0, 0);
 }
 
-function showHeader(views, current) {
+function showHeader() {
   const link = (view) =>
-    element("a", { href: `#${view.path}`, ariaCurrent: view === current ? "page" : null }, view.title);
-  fill(document.querySelector("nav"), views.map(link));
-  fill(document.querySelector("#account"), identity && `${identity.account} · ${identity.tenant}`);
+    element("a", { href: `#${view.path}`, ariaCurrent: view === shownView ? "page" : null }, view.title);
+  fill(document.querySelector("nav"), allowedViews().map(link));
+  fill(account, identity && `${identity.account} · ${identity.tenant}`);
   signOutButton.hidden = !identity;
-  document.title = current ? `${current.title} · pubsub-cluster` : "pubsub-cluster";
+  document.title = identity && shownView ? `${shownView.title} · pubsub-cluster` : "pubsub-cluster";
 }
 
 function showSignIn(message) {
@@ -95,8 +99,12 @@ function showSignIn(message) {
   sessionStorage.clear();
   identity = null;
   session.onConnection(true);
-  showHeader([]);
-  fill(main, signIn(message, navigate));
+  showHeader();
+  const start = (token) => {
+    session.token = token;
+    navigate();
+  };
+  fill(main, signIn(message, start));
   main.querySelector("input").focus();
 }
 
@@ -104,11 +112,23 @@ function showSignIn(message) {
 function askForNewToken(error) {
   if (!hasUnsavedEdits()) return showSignIn(errorNotice(error));
   if (aboutSession.querySelector("form")) return;
-  const message = [errorNotice(error), notice("neutral", "Your unsaved changes are kept below.")];
-  announce(
-    aboutSession,
-    signIn(message, () => fill(aboutSession)),
-  );
+  const refusal = fill(slot(), errorNotice(error));
+  // The token is checked before it is used, so that the header and the account of a save change together.
+  const resume = async (token) => {
+    try {
+      const found = await send("GET", "v1/whoami", undefined, null, { Authorization: `Bearer ${token}` });
+      const isOther = found.tenant !== identity.tenant || found.owner !== identity.owner;
+      session.token = token;
+      Object.assign(identity, found); // the open view shares it
+      showHeader();
+      const changed = `You are now ${found.account} of the tenant ${found.tenant}. Saving goes to that account.`;
+      announce(aboutSession, isOther && notice("warning", changed));
+    } catch (failure) {
+      fill(refusal, errorNotice(failure));
+    }
+  };
+  fill(account, "Signed out");
+  announce(aboutSession, signIn([refusal, notice("neutral", "Your unsaved changes are kept below.")], resume));
 }
 
 async function signOut() {

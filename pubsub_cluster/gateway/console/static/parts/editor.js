@@ -1,6 +1,6 @@
 // Edits one subscription, and previews it on recent events while the user types.
 
-import { latestOnly, pause, randomId, repeatableSend, send } from "../api.js";
+import { get, latestOnly, pause, randomId, repeatableSend, send } from "../api.js";
 import {
   action,
   badge,
@@ -21,6 +21,8 @@ import { counted, indented, integer, rounded } from "../format.js";
 import { shownName, typedName } from "../names.js";
 import { mayDiscardEdits, watchEdits } from "../unsaved.js";
 import { areaNames, drawings } from "./areas.js";
+import { queueChoice } from "./queue-choice.js";
+import { lossesOfSubscription } from "./queue-losses.js";
 import { searchSettings } from "./search.js";
 
 const TYPING_PAUSE_MS = 300;
@@ -41,7 +43,15 @@ const EXAMPLES = {
   sns: '{"delay": [{"numeric": [">", 60]}]}',
   search: 'road bike -kids "carbon frame"',
 };
-const LABELS = { clear_when: "Clear when", queue: "Queues", valid_from: "Valid from", valid_until: "Valid until" };
+const LABELS = {
+  filter: "Filter",
+  clear_when: "Clear when",
+  queue: "Queues",
+  valid_from: "Valid from",
+  valid_until: "Valid until",
+  owners: "Owners",
+  owner_prefix: "Or owners starting with",
+};
 
 const STATES = {
   active: ["good", "Active"],
@@ -79,7 +89,7 @@ export function editor({ stored, identity, signal, onClose }) {
     placeholder: "Optional, in the same dialect",
     oninput: () => refresh(),
   });
-  const queues = element("input", { value: stored?.queue ?? "", placeholder: "All that accept the owner" });
+  const queues = queueChoice(stored?.queue, identity, signal);
   const time = (value) => element("input", { value: value ?? "", placeholder: "2030-01-31T12:00Z" });
   const [validFrom, validUntil] = [time(stored?.valid_from), time(stored?.valid_until)];
   const metadata = element("textarea", {
@@ -98,7 +108,7 @@ export function editor({ stored, identity, signal, onClose }) {
     text: areas.unfold(text.value),
     ...search.value(),
     clear_when: areas.unfold(clearWhen.value),
-    queue: queues.value,
+    queue: queues.value(),
     valid_from: validFrom.value,
     valid_until: validUntil.value,
     metadata: metadata.value,
@@ -108,7 +118,7 @@ export function editor({ stored, identity, signal, onClose }) {
 
   const refresh = latestOnly(signal, outcome, async (latest) => {
     text.placeholder = EXAMPLES[dialect.value];
-    search.node.hidden = dialect.value !== "search";
+    search.show(dialect.value);
     text.required = !search.value().filter && stored?.text !== "";
     const outdated = outcome.firstChild; // a later failure to save must stay
     const show = (found, ...shown) => {
@@ -126,9 +136,13 @@ export function editor({ stored, identity, signal, onClose }) {
     show(found.warnings, drawings(found.outlines, "div.outlines.large"), report(found));
   });
   const sendOnce = repeatableSend();
+  const lossesOf = async (change) => lossesOfSubscription(await get("console/at-stake", { id: stored.id }), change);
   const save = action(outcome, async () => {
     if (stored && !isEdited()) return onClose(notice("neutral", `${shownName(stored.id)} is unchanged.`));
     const sent = draft();
+    const change = stored && changeBetween(opened, sent);
+    const losses = change ? await lossesOf(change) : [];
+    if (losses.length && !confirm([...losses, "Save anyway?"].join("\n\n"))) return;
     const saved = await sendOnce(stored ? "PUT" : "POST", "console/draft", sent).catch((error) => {
       throw inPageWords(error, sent.id === generatedId && generatedId);
     });
@@ -136,12 +150,13 @@ export function editor({ stored, identity, signal, onClose }) {
     onClose([notice("good", `Saved ${shownName(saved.id)}.`, whose), warningNotices(saved.warnings)]);
   });
   const remove = action(outcome, async () => {
-    if (!confirm(`Delete ${shownName(stored.id)}? This cannot be undone.`)) return;
+    const question = `Delete ${shownName(stored.id)}? This cannot be undone.`;
+    if (!confirm([...(await lossesOf("delete")), question].join("\n\n"))) return;
     await sendOnce("DELETE", `console/draft?${new URLSearchParams({ id: stored.id })}`);
     onClose(notice("good", `Deleted ${shownName(stored.id)}.`));
   });
   dialect.value = stored?.dialect ?? "";
-  search.node.hidden = dialect.value !== "search";
+  search.show(dialect.value);
   const close = () => mayDiscardEdits() && onClose();
 
   const node = form(
@@ -160,8 +175,8 @@ export function editor({ stored, identity, signal, onClose }) {
     outcome,
     warnings,
     search.node,
+    queues.node,
     field("Clear when", clearWhen, "For keyed queues: when a key is back to normal."),
-    field("Queues", queues, "Separate several names with commas."),
     element("div.row", field("Valid from", validFrom), field("Valid until", validUntil)),
     field("Metadata", metadata),
     element("label.row", paused, "Paused"),
@@ -177,9 +192,16 @@ export function editor({ stored, identity, signal, onClose }) {
     preview,
   );
   node.addEventListener("keydown", (event) => event.key === "Escape" && close());
-  const isEdited = watchEdits(node, draft);
+  const [isEdited, opened] = [watchEdits(node, draft), structuredClone(draft())];
   refresh();
   return node;
+}
+
+/** Return "pause" or "edit" for a change that can withdraw waiting notifications. */
+function changeBetween(before, after) {
+  const rule = ({ dialect, text, settings, filter }) => JSON.stringify([dialect, text, settings, filter]);
+  if (before.enabled && !after.enabled) return "pause";
+  return rule(before) !== rule(after) && "edit";
 }
 
 const warningNotices = (messages) => messages.map((message) => notice("warning", prose(message)));

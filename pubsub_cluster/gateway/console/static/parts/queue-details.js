@@ -1,23 +1,16 @@
 // One queue: its settings, its backlog, its suspension and its dead letters.
 
 import { get, latestOnly, poll, repeatableSend } from "../api.js";
-import { action, badge, button, element, emptyState, fill, notice, problem, slot } from "../dom.js";
-import { NONE, ago, bytes, capitalised, counted, duration, integer, rounded } from "../format.js";
+import { action, button, element, emptyState, fill, notice, problem, slot } from "../dom.js";
+import { NONE, ago, bytes, counted, duration, integer, rounded } from "../format.js";
 import { keyParts, shownName } from "../names.js";
 import { backlogChart } from "./chart.js";
+import { MODES, modeOf } from "./queue-modes.js";
+import { digestTime, problemsOf, stateBadge } from "./queue-states.js";
 import { Table } from "./table.js";
 import { ALARMS, EVENT_COLUMN, NOTIFICATION_COLUMNS, WAITING, queueListing } from "./waiting.js";
 
 const REFRESH_MS = 2000;
-const TONES = {
-  suspended: "bad",
-  full: "bad",
-  failing: "warning",
-  "dead letters": "warning",
-  "no consumer": "warning",
-  active: "good",
-  empty: "neutral",
-};
 
 export const age = (seconds) => (seconds == null ? NONE : duration(seconds));
 export const rate = (value) => (value < 100 ? rounded(Math.round(10 * value) / 10) : integer(value));
@@ -27,21 +20,11 @@ export const lastError = ({ last_error }) => [
   element("small.nowrap", `· ${ago(last_error.at)}`),
 ];
 
-/** Such as "at 08:00" after `daily`, or "Mon at 08:00" after `weekly`. */
-const digestTime = (at, daily, every) =>
-  at.includes(" ") ? every + at.replace(" ", " at ").replace(/^\d/, "month on day $&") : `${daily}at ${at}`;
-
-export function stateBadge({ state, digest_at, digest_s, time_zone, oldest_age_s }) {
-  if (state !== "collecting") return badge(TONES[state], capitalised(state));
-  if (!digest_at) return badge("neutral", `Due in ${duration(digest_s - oldest_age_s)}`);
-  const isLocal = time_zone === Intl.DateTimeFormat().resolvedOptions().timeZone;
-  return badge("neutral", `Due ${digestTime(digest_at, "", /^\d/.test(digest_at) ? "each " : "")}${isLocal ? "" : ` ${time_zone}`}`);
-}
-
 /** Without `onEdit`, the queue cannot be edited. */
 export function queueDetails({ name, isBound, signal, onChange, onEdit }) {
   const backlog = backlogChart(signal);
-  const [problems, outcome, suspension, alarms] = [slot(), slot(), slot(), slot()];
+  const [problems, outcome, troubles, alarms] = [slot(), slot(), slot(), slot()];
+  const taken = element("span", "Counting…");
   const [state, facts, count] = [element("span.grow"), element("dl.facts"), element("h3.grow")];
   const title = element("h2", { tabIndex: -1 }, name);
   const cursors = [0]; // of this page of dead letters and those before it
@@ -71,7 +54,7 @@ export function queueDetails({ name, isBound, signal, onChange, onEdit }) {
     change("resume", undefined, ({ suspended }) => {
       if (!suspended) return message;
       const remedy = isBound ? "Ask an operator of the cluster to resume it." : "Resume it again to end that too.";
-      throw problem(`${name} is still suspended: ${suspended}`, remedy);
+      throw problem(`the queue ${name} is still suspended: ${suspended}`, remedy);
     });
   const resume = button("Resume", resuming(`Resumed ${name}.`));
   const retry = button("Try again now", resuming("The waiting notifications are being tried again."));
@@ -141,18 +124,15 @@ export function queueDetails({ name, isBound, signal, onChange, onEdit }) {
     rotate.hidden = !(queue.webhook && onEdit);
     fill(
       facts,
-      Object.entries(factsOf(queue)).map(
+      Object.entries(factsOf(queue, taken)).map(
         ([label, value]) => value && element("div", element("dt", label), element("dd", value)),
       ),
     );
     // These have controls and open events, so they are redrawn only when they change.
-    if (queue.suspended !== shown?.queue.suspended) {
-      const reason = element(
-        "span.grow",
-        element("strong", "Suspended. "),
-        capitalised(queue.suspended ?? ""),
-      );
-      fill(suspension, queue.suspended && notice("bad", element("div.row", reason, resume)));
+    if (JSON.stringify(queue.problems) !== JSON.stringify(shown?.queue.problems)) {
+      const trouble = ([code, tone, text]) =>
+        notice(tone, element("div.row", element("span.grow", text), code === "suspended" && resume));
+      fill(troubles, problemsOf(queue).map(trouble));
     }
     if (queue.notify_cleared !== shown?.queue.notify_cleared)
       fill(alarms, queue.notify_cleared && queueListing(ALARMS, name, signal));
@@ -177,7 +157,7 @@ export function queueDetails({ name, isBound, signal, onChange, onEdit }) {
     { ariaLabel: `Queue ${name}` },
     element("div.row", title, state, retry, rotate, onEdit && button("Edit", onEdit)),
     problems,
-    suspension,
+    troubles,
     outcome,
     body,
   );
@@ -186,15 +166,25 @@ export function queueDetails({ name, isBound, signal, onChange, onEdit }) {
     title.focus({ preventScroll: true });
     node.scrollIntoView({ block: "nearest" });
     poll(signal, REFRESH_MS, null, load);
+    // Counting reads the catalogue, so it is not repeated.
+    const counts = await get("console/queue-subscriptions", { name }, signal).catch(() => null);
+    fill(taken, counts ? subscriptionCount(counts) : NONE);
   }
   return { node, focus };
 }
 
-function factsOf(queue) {
+function subscriptionCount({ naming, others, is_complete }) {
+  const byOwner = naming > 0 && others > 0 && ` (${integer(others)} without a chosen queue)`;
+  return `${is_complete ? "" : "At least "}${integer(naming + others)}${byOwner || ""}`;
+}
+
+function factsOf(queue, taken) {
   const others = queue.owner_count > 1 ? ` and ${integer(queue.owner_count - 1)} more` : "";
   const byPrefix = queue.owner_prefix ? `Starting with “${shownName(queue.owner_prefix)}”` : "All";
   const whenFull = queue.on_full === "refuse" ? "Refuses publications" : "Drops the oldest";
   return {
+    Tells: MODES[modeOf(queue)].label + (queue.notify_cleared ? ", and when it is cleared" : ""),
+    Subscriptions: taken,
     Owners: queue.owner_count ? shownName(queue.first_owner) + others : byPrefix,
     Webhook: queue.webhook?.url,
     Digests: queue.digest_at
@@ -214,10 +204,6 @@ function factsOf(queue) {
       `${queue.order_by} (${integer(queue.late)} late, ${integer(queue.without_order)} without it)`,
     "Order kept for": queue.order_ttl_s && duration(queue.order_ttl_s),
     Clock: queue.event_time && "The events’ own",
-    Notifies:
-      (queue.notify_new && "Each owner once, of new keys only") ||
-      (queue.notify_once && "Once for a key") ||
-      (queue.notify_cleared && "When matched and when cleared"),
     Filtered:
       (queue.key || queue.cooldown_s > 0) &&
       ["suppressed", "withdrawn", "without_key", "not_remembered"]

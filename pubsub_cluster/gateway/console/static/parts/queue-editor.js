@@ -1,10 +1,11 @@
 // The form that creates, edits and deletes a queue.
 
 import { get, repeatableSend } from "../api.js";
-import { action, button, element, field, form, notice, problem, select, slot, withLabels } from "../dom.js";
+import { action, button, element, field, fill, form, notice, problem, select, slot, withLabels } from "../dom.js";
 import { keyParts, shownName, typedName } from "../names.js";
 import { mayDiscardEdits, watchEdits } from "../unsaved.js";
-import { lossesOf } from "./queue-losses.js";
+import { lossesOf, lossesOfDeletion } from "./queue-losses.js";
+import { MODES, modeOf } from "./queue-modes.js";
 
 const PLAIN = {
   owner_prefix: ["Or owners starting with", { placeholder: "Any" }],
@@ -12,7 +13,7 @@ const PLAIN = {
   cooldown_s: ["Cooldown (s)", { type: "number", step: "any", placeholder: "None" }],
   hold_s: ["Hold an alarm for (s)", { type: "number", step: "any", placeholder: "No timer" }],
   outage_s: ["Assume an outage after (s)", { type: "number", step: "any", placeholder: "Never" }],
-  silence_s: ["Or report silence after (s)", { type: "number", step: "any", placeholder: "Never" }],
+  silence_s: ["Report silence after (s)", { type: "number", step: "any", required: true }],
   order_by: ["Order events by", { placeholder: "Arrival" }],
   order_ttl_s: ["Forget the order after (s)", { type: "number", step: "any", placeholder: "As the key" }],
   digest_s: ["Digest after (s)", { type: "number", step: "any", placeholder: "None" }],
@@ -23,8 +24,6 @@ const PLAIN = {
 };
 const WHEN_FULL = { "": "Default", refuse: "Refuse publications", drop_oldest: "Drop the oldest" };
 const SWITCHES = {
-  notify_once: "Notify once",
-  notify_new: "Notify of new keys only",
   notify_cleared: "Notify when cleared",
   repeat: "Repeat after each cooldown",
   event_time: "Use the events’ own time",
@@ -34,18 +33,33 @@ const INCLUDED = { metadata: "Include metadata", expr: "Include expressions" };
 const LABELS = {
   ...Object.fromEntries(Object.entries(PLAIN).map(([key, [label]]) => [key, label])),
   ...SWITCHES,
+  notify_once: MODES.once.label,
+  notify_new: MODES.new.label,
+  queue: "Queues",
   owners: "Owners",
   key: "Key",
   watch: "Watch",
   on_full: "When full",
   "webhook.url": "Webhook URL",
+  headers: "Webhook headers",
 };
 const VALID_NAME = /^[A-Za-z0-9][\w.@-]{0,63}$/;
-// The sentences of a remedy that tell a program which fields to send.
-const FOR_PROGRAMS = /The fields are: [^.]*\.|The queue keeps its other settings.*|, or reset them: .*(?=\.$)/g;
+const OF_MODES = new Set(Object.values(MODES).flatMap((mode) => mode.settings));
+/** These mean something only beside another setting. */
+const NEEDS = {
+  repeat: "cooldown_s",
+  order_ttl_s: "order_by",
+  event_time: "order_by",
+  time_zone: "digest_at",
+  headers: "url",
+};
 
-/** Only for `hold_s` does 0 differ from no value. */
-const shownValue = (stored, key) => (key === "hold_s" ? (stored?.hold_s ?? "") : stored?.[key] || "");
+function shownValue(stored, key) {
+  if (key === "hold_s") return stored?.hold_s ?? ""; // only here does 0 differ from no value
+  return key === "time_zone" && stored?.time_zone === "UTC" ? "" : stored?.[key] || "";
+}
+
+const isSet = (control) => (control.type === "checkbox" ? control.checked : control.value.trim() !== "");
 
 /** `stored` and `tag` are null for a new queue. `onClose` gets { name, secret, isDeleted } after a change. */
 export function queueEditor({ stored, tag, identity, onClose }) {
@@ -54,8 +68,14 @@ export function queueEditor({ stored, tag, identity, onClose }) {
     element("textarea", { value, placeholder, rows: 2, spellcheck: false });
   const owners = lines(stored?.owners?.map(shownName).join("\n") ?? "", "All, or one on each line");
   const [keyLines, watchLines] = [stored?.key, stored?.watch].map((names) =>
-    lines(keyParts(names).map(shownName).join("\n"), "None, or one attribute on each line"),
+    lines(keyParts(names).map(shownName).join("\n"), "One attribute on each line"),
   );
+  keyLines.required = true;
+  const modes = Object.keys(MODES).map((value) =>
+    element("input", { type: "radio", name: "mode", value, checked: value === modeOf(stored) }),
+  );
+  const mode = () => modes.find((one) => one.checked).value;
+  const applies = (key) => !OF_MODES.has(key) || MODES[mode()].settings.includes(key);
   const switches = Object.keys(SWITCHES).map((value) =>
     element("input", { type: "checkbox", value, checked: stored?.[value] ?? false }),
   );
@@ -73,7 +93,23 @@ export function queueEditor({ stored, tag, identity, onClose }) {
   const url = element("input", { type: "url", value: stored?.webhook?.url ?? "", placeholder: "None" });
   const hidden = stored?.webhook?.headers ?? [];
   const headers = lines(hidden.map((one) => `${one}: `).join("\n"), "Authorization: Bearer …");
-  const outcome = slot();
+  const [outcome, removals] = [slot(), slot()];
+  const controls = {
+    ...inputs,
+    ...Object.fromEntries(switches.map((box) => [box.value, box])),
+    ...{ key: keyLines, watch: watchLines, url, headers },
+  };
+
+  /** A field that lacks what it needs stays in sight while it has a value, so that saving can refuse it. */
+  function showWhatApplies() {
+    for (const [key, control] of Object.entries(controls)) {
+      const isNeedless = key in NEEDS && !isSet(controls[NEEDS[key]]) && !isSet(control);
+      control.disabled = control.parentNode.hidden = !applies(key) || (isNeedless && !control.matches(":focus"));
+    }
+    const removed = Object.keys(controls).filter((key) => !applies(key) && isSet(controls[key]));
+    const labels = removed.map((key) => `“${LABELS[key]}”`).join(", ");
+    fill(removals, labels !== "" && notice("warning", `With this choice, saving removes ${labels}.`));
+  }
 
   // The form cannot show these whole: a name may contain a line break, and credentials are hidden.
   // So they are sent only if they were edited, and otherwise the cluster keeps them.
@@ -81,12 +117,17 @@ export function queueEditor({ stored, tag, identity, onClose }) {
   const ifEdited = (input, read) => (input.value === initial.get(input) ? undefined : read(input.value));
 
   function settings() {
+    if (!url.value && isSet(headers))
+      throw problem("the webhook has headers, but no URL", "Give a URL, or empty “Webhook headers”.");
     return {
       ...Object.fromEntries(Object.entries(inputs).map(([key, input]) => [key, valueOf(input, stored?.[key])])),
       owners: ifEdited(owners, (text) => namesOf(text, stored?.owners)),
       key: ifEdited(keyLines, (text) => namesOf(text, keyParts(stored?.key))),
       watch: ifEdited(watchLines, (text) => namesOf(text, keyParts(stored?.watch))),
       ...Object.fromEntries(switches.map((box) => [box.value, box.checked])),
+      ...Object.fromEntries([...OF_MODES].filter((key) => !applies(key)).map((key) => [key, null])),
+      notify_once: mode() === "once" || (mode() === modeOf(stored) && stored?.notify_once),
+      notify_new: mode() === "new",
       include: included.filter((box) => box.checked).map((box) => box.value),
       on_full: onFull.value || null,
       webhook: url.value ? { url: ifEdited(url, String), headers: ifEdited(headers, headersOf) } : null,
@@ -99,6 +140,7 @@ export function queueEditor({ stored, tag, identity, onClose }) {
     sendOnce(method, `v1/queues/${name.value.trim()}`, body, condition).catch((error) => {
       throw inPageWords(error, stored);
     });
+  const present = async () => (await get("console/queue-settings", { name: stored.name })).stored;
   const save = action(outcome, async () => {
     if (stored && !isEdited()) return onClose();
     if (!VALID_NAME.test(name.value.trim()))
@@ -108,14 +150,14 @@ export function queueEditor({ stored, tag, identity, onClose }) {
       );
     const changed = settings();
     if (stored) {
-      const { stored: present } = await get("console/queue-settings", { name: stored.name });
-      const losses = lossesOf(present, changed, identity);
+      const losses = lossesOf(await present(), changed, identity);
       if (losses.length && !confirm(`${losses.join("\n\n")}\n\nSave anyway? This cannot be undone.`)) return;
     }
     onClose(await change("PUT", changed));
   });
   const remove = action(outcome, async () => {
-    if (!confirm(`Delete ${stored.name} and all its notifications? This cannot be undone.`)) return;
+    const question = `Delete ${stored.name}? This cannot be undone.`;
+    if (!confirm([...lossesOfDeletion(await present()), question].join("\n\n"))) return;
     await change("DELETE");
     onClose({ name: stored.name, isDeleted: true });
   });
@@ -126,14 +168,20 @@ export function queueEditor({ stored, tag, identity, onClose }) {
     "form.card",
     save,
     element("h2", title),
+    element("fieldset.modes", element("legend", "When to tell"), modes.map(modeChoice)),
+    removals,
     element("div.fields", field("Name", name), field("Owners", owners), row("owner_prefix")),
-    element("div.fields", field("Key", keyLines), row("key_ttl_s", "cooldown_s")),
-    element("div.fields", row("hold_s", "silence_s", "outage_s")),
-    element("div.fields", row("order_by", "order_ttl_s"), field("Watch", watchLines)),
+    element(
+      "div.fields",
+      field("Key", keyLines, "What an event is about, such as listing or symbol."),
+      field("Watch", watchLines, "A change of these values is told too."),
+      row("silence_s", "outage_s", "key_ttl_s", "cooldown_s", "hold_s", "order_by", "order_ttl_s"),
+    ),
     element(
       "div.row",
       switches.map((box) => element("label.row.choice", box, SWITCHES[box.value])),
     ),
+    element("h3", "Delivery"),
     element("div.fields", row("digest_s", "digest_at", "time_zone")),
     element("div.fields", row("attempts_max", "backlog_max"), field("When full", onFull)),
     element("div.fields", field("Webhook URL", url), field("Webhook headers", headers)),
@@ -152,9 +200,17 @@ export function queueEditor({ stored, tag, identity, onClose }) {
     outcome,
   );
   node.ariaLabel = title;
+  node.addEventListener("input", showWhatApplies);
+  showWhatApplies();
   node.addEventListener("keydown", (event) => event.key === "Escape" && close());
   const isEdited = watchEdits(node, () => [...node.elements].map((one) => [one.value, one.checked]));
-  return { node, focus: () => (stored ? owners : name).focus() };
+  return { node, focus: () => modes.find((one) => one.checked).focus() };
+}
+
+function modeChoice(radio) {
+  const { label, hint } = MODES[radio.value];
+  radio.ariaLabel = label;
+  return element("label", radio, element("span", label), element("small", hint));
 }
 
 function inPageWords(error, stored) {
@@ -162,7 +218,6 @@ function inPageWords(error, stored) {
     return stored
       ? problem("this queue has changed since you opened it", "Nothing was saved. Cancel, and edit it again.")
       : problem("a queue with this name exists", "Choose another name, or open that queue to change it.");
-  error.remedy = error.remedy?.replace(FOR_PROGRAMS, "");
   return withLabels(error, LABELS);
 }
 
@@ -178,12 +233,13 @@ function namesOf(text, storedNames) {
 }
 
 function headersOf(text) {
-  const lines = text.split("\n").filter((line) => line.trim());
-  return Object.fromEntries(
-    lines.map((line) => {
-      const [, name, value] = /^([^:]*):?(.*)$/.exec(line).map((part) => part.trim());
-      if (!value) throw new Error(`the header ${name} has no value; write “Name: value”, or delete its line`);
-      return [name, value];
-    }),
-  );
+  const headers = new Map();
+  for (const line of text.split("\n").filter((one) => one.trim())) {
+    const [, name, value] = /^([^:]*):?(.*)$/.exec(line).map((part) => part.trim());
+    if (!value) throw problem(`the header ${name} has no value`, "Write “Name: value”, or delete its line.");
+    if (headers.has(name.toLowerCase()))
+      throw problem(`the header ${name} is given twice`, "Join its values with commas on one line.");
+    headers.set(name.toLowerCase(), [name, value]);
+  }
+  return Object.fromEntries(headers.values());
 }

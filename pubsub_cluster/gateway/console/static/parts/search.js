@@ -77,5 +77,7 @@ export function searchSettings(stored, areas, onChange) {
     element("div.row", switches),
     field("Filter", filter),
   );
-  return { node, value: () => (node.hidden ? {} : { settings, filter: areas.unfold(filter.value) }) };
+  // A filter stays in sight in another dialect, so that saving refuses it instead of dropping it.
+  const show = (dialect) => (node.hidden = dialect !== "search" && !filter.value.trim());
+  return { node, show, value: () => (node.hidden ? {} : { settings, filter: areas.unfold(filter.value) }) };
 }

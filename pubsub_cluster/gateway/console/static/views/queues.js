@@ -3,8 +3,9 @@
 import { get, latestOnly, pause, poll } from "../api.js";
 import { announce, button, element, emptyState, fill, heading, notice, select, slot, tile } from "../dom.js";
 import { NONE, counted, integer } from "../format.js";
-import { age, lastError, queueDetails, rate, stateBadge } from "../parts/queue-details.js";
+import { age, lastError, queueDetails, rate } from "../parts/queue-details.js";
 import { queueEditor } from "../parts/queue-editor.js";
+import { problemsOf, stateBadge } from "../parts/queue-states.js";
 import { Table } from "../parts/table.js";
 import { mayDiscardEdits } from "../unsaved.js";
 
@@ -38,11 +39,7 @@ export function queues({ identity, params, signal }) {
     ["Out/s", (one) => rate(one.acknowledged_per_s), "number optional"],
     ["Dead letters", (one) => alarming(one.dead_letters), "number"],
     ["Dropped", (one) => alarming(one.dropped), "number optional"],
-    [
-      "Last error",
-      (one) => (one.last_error ? element("span.clamp", lastError(one)) : NONE),
-      "remark optional",
-    ],
+    ["Problems", troubles, "remark optional"],
   ]);
   let nextLoadMs = 0;
 
@@ -112,6 +109,15 @@ export function queues({ identity, params, signal }) {
   );
   const create = mayEdit && button("New queue", () => mayDiscardEdits() && edit(null), "button.primary");
   return [heading("Queues", create), problems, tiles, list, outcome, panel];
+}
+
+function troubles(queue) {
+  const lines = problemsOf(queue).filter(([code]) => code !== "dead_letters"); // they have a column
+  const isErrorShown = ["failing", "suspended"].some((code) => code in queue.problems);
+  return [
+    lines.map(([, tone, text]) => element(`span.clamp.toned.${tone}`, text)),
+    queue.last_error && !isErrorShown ? element("span.clamp.muted", lastError(queue)) : !lines.length && NONE,
+  ];
 }
 
 const alarming = (count) => element(count ? "strong.toned.bad" : "span.muted", integer(count));

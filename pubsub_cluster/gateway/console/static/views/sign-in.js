@@ -1,6 +1,5 @@
 // Asks for a token.
 
-import { session } from "../api.js";
 import { element, field, form } from "../dom.js";
 
 export function signIn(message, onToken) {
@@ -10,13 +9,9 @@ export function signIn(message, onToken) {
     autocomplete: "off",
     pattern: "[ -~]+",
   });
-  const submit = () => {
-    session.token = token.value.trim();
-    onToken();
-  };
   return form(
     "form.card.sign-in",
-    submit,
+    () => onToken(token.value.trim()),
     element("h1", "Sign in"),
     element(
       "p.muted",

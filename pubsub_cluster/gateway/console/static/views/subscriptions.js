@@ -106,6 +106,8 @@ export function subscriptions({ identity, params, signal }) {
     fill(outcome);
     fill(panel, editor({ stored, identity, signal: latest, onClose }));
     history.replaceState(null, "", addressOf(id));
+    panel.scrollTop = 0;
+    panel.querySelector("h2").scrollIntoView({ block: "nearest" });
     panel.querySelector(stored ? "textarea" : "input").focus();
   });
 

@@ -30,12 +30,14 @@ const FILTERS = { text: "Contains", id: "Matched subscription", owner: "Notified
 
 const shortened = (text) => (text.length > LENGTH_SHOWN ? `${text.slice(0, LENGTH_SHOWN)}…` : text);
 
-function tableOf(names) {
+function tableOf(names, owner) {
+  const explain = (one) => () => openTrial(one.json, owner);
+  const more = (one) => `and ${integer(one.match_count - IDS_SHOWN)} more`;
   const whole = (one) =>
     element("code.clamp", { title: `Published by ${one.publisher}` }, shortened(one.json));
   const values = (name) => (one) =>
     element("code.clamp", shortened(one.values.get(name)?.join(", ") ?? NONE));
-  return new Table([
+  const table = new Table([
     ["Time", (one) => clock(one.at / 1e6)],
     [
       "Result",
@@ -51,15 +53,18 @@ function tableOf(names) {
         element(
           "div.row",
           one.ids.slice(0, IDS_SHOWN).map((id) => subscriptionLink(id)),
-          one.match_count > IDS_SHOWN && "…",
+          one.match_count > IDS_SHOWN &&
+            (one.truncated ? more(one) : button(more(one), () => openTrial(one.json), "button.link")),
         ),
     ],
     [
       "Reasons",
-      (one) => (one.truncated ? element("small", "Too large") : button("Explain", () => openTrial(one.json))),
+      (one) => (one.truncated ? element("small", "Too large") : button("Explain", explain(one))),
       "number",
     ],
   ]);
+  table.node.classList.add("stacked");
+  return table;
 }
 
 export function tail({ params, signal }) {
@@ -114,7 +119,7 @@ export function tail({ params, signal }) {
   function rebuild() {
     const query = String(new URLSearchParams([...filter, ...[...chosen].map((name) => ["column", name])]));
     history.replaceState(null, "", query ? `#tail?${query}` : "#tail");
-    table = tableOf([...chosen]);
+    table = tableOf([...chosen], new Map(filter).get("owner"));
     fill(rows, table.node);
     draw();
   }

@@ -15,8 +15,10 @@ import {
   notice,
   slot,
 } from "../dom.js";
-import { capitalised, counted, indented } from "../format.js";
+import { counted, indented } from "../format.js";
 import { shownName, typedName } from "../names.js";
+import { stateBadge } from "../parts/editor.js";
+import { isHeldUp, outcomeBadges, outcomeLines } from "../parts/outcomes.js";
 import { expressionSummary } from "../parts/search.js";
 import { subscriptionLink } from "./subscriptions.js";
 
@@ -24,12 +26,11 @@ const MATCHES_AT_FIRST = 5;
 const MISSES_SHOWN = 10;
 const OWNERS_MISSES_SHOWN = 50;
 const EXPANDED = 2;
-const OUTCOME_TONES = { new: "good", waiting: "good", dead_letter: "bad" };
 const IMPOSSIBLE = 2 ** 40; // the number of misses when no event can match
 
 /** Go to this view with an event. It stays out of the URL, and so out of the browser's history. */
-export function openTrial(json) {
-  sessionStorage.setItem("event", indented(json));
+export function openTrial(json, owner = "") {
+  Object.assign(sessionStorage, { event: indented(json), owner: shownName(owner), query: "" });
   location.hash = "try";
 }
 
@@ -39,10 +40,13 @@ export function tryEvent({ identity, signal }) {
     required: true,
     spellcheck: false,
     placeholder: '{"origin": "JFK", "delay": 75}',
-    value: sessionStorage.getItem("event") ?? "",
   });
   const query = element("input", { placeholder: "Words in the id, owner or expression" });
   const owner = element("input", { placeholder: "An owner's exact name" });
+  for (const [name, input] of Object.entries({ event, owner, query })) {
+    input.value = sessionStorage.getItem(name) ?? "";
+    input.addEventListener("change", () => sessionStorage.setItem(name, input.value));
+  }
   const prompt = element(
     "div.card",
     emptyState("No event tried yet", "Paste a JSON object, or pick an event in the live tail."),
@@ -68,7 +72,7 @@ export function tryEvent({ identity, signal }) {
       fill(
         misses,
         found.misses.length
-          ? found.misses.map(missReason)
+          ? found.misses.map((item, index) => reason(item, index, identity))
           : emptyState("No misses", "None among the subscriptions checked."),
       );
       fill(
@@ -85,7 +89,7 @@ export function tryEvent({ identity, signal }) {
       fill(
         matches,
         isUnknown && notice("warning", `No subscription has exactly the owner “${shownName(request.owner)}”.`),
-        matchCard(page, request.owner, !isComplete || request.query !== ""),
+        matchCard(page, identity, request.owner, !isComplete || request.query !== ""),
       );
     });
 
@@ -93,7 +97,7 @@ export function tryEvent({ identity, signal }) {
     fill(results, element("div.card", emptyState("", "Matching…")));
     if (usesIndex) {
       const pageAt = (after) => send("POST", "console/matches", { ...request, after }, latest);
-      fill(matches, matchCard(await pageAt(0), "", false, pageAt));
+      fill(matches, matchCard(await pageAt(0), identity, "", false, pageAt));
     }
     fill(
       results,
@@ -109,7 +113,6 @@ export function tryEvent({ identity, signal }) {
     await scan();
   });
 
-  event.addEventListener("change", () => sessionStorage.setItem("event", event.value));
   if (event.value) run();
   const submit = element(
     "div.row",
@@ -120,7 +123,7 @@ export function tryEvent({ identity, signal }) {
     "form.card.narrow.sticky",
     run,
     field("Event", event),
-    field("Owner (optional)", owner, "Shows the matches and misses of this owner alone."),
+    field("Owner (optional)", owner, "Shows each rule of this owner, and what its queues would do."),
     field("Limit misses to (optional)", query),
     submit,
   );
@@ -140,13 +143,13 @@ function merged(found, step, missesMax) {
 }
 
 /** `pageAt` fetches further matches, if the first page has a `next`. */
-function matchCard({ count, items, next }, owner, isPartial, pageAt) {
-  const rest = items.map((item, index) => reason(item, index, matchBadges(item)));
-  const [list, problems] = [element("div.stack", rest.splice(0, MATCHES_AT_FIRST)), slot()];
+function matchCard({ count, items, next }, identity, owner, isPartial, pageAt) {
+  const rest = items.map((item, index) => reason(item, index, identity));
+  const [list, problems] = [element("div.stack", rest.splice(0, owner ? Infinity : MATCHES_AT_FIRST)), slot()];
   const showMore = action(problems, async () => {
     if (!rest.length) {
       const page = await pageAt(next);
-      rest.push(...page.items.map((item) => reason(item, EXPANDED, matchBadges(item))));
+      rest.push(...page.items.map((item) => reason(item, EXPANDED, identity)));
       next = page.next;
     }
     list.append(...rest);
@@ -164,48 +167,27 @@ function matchCard({ count, items, next }, owner, isPartial, pageAt) {
   );
 }
 
-/** A match notifies nobody if all its queues hold it back, so the closed row says that too. */
-function matchBadges({ queues, is_taken }) {
-  if (is_taken === false) return [badge("good", "Match"), badge("bad", "No queue takes this owner")];
-  const outcomes = new Set(queues?.map(({ outcome }) => outcome));
-  outcomes.delete("not_taken");
-  return [
-    badge("good", "Match"),
-    [...outcomes].map((one) => badge(OUTCOME_TONES[one] ?? "warning", capitalised(one.replace("_", " ")))),
-  ];
+function verdict({ misses, state }) {
+  if (misses >= IMPOSSIBLE) return badge("warning", "Never matches");
+  if (misses) return badge("warning", counted(misses, "condition fails", "conditions fail"));
+  return state === "active" ? badge("good", "Match") : badge("neutral", "All conditions hold");
 }
 
-function queueLines({ queues, queues_omitted }) {
-  if (!queues) return null;
-  return element(
-    "div.queue-outcomes",
-    queues.map(({ name, outcome, text }) =>
-      element(outcome === "not_taken" ? "div.muted" : "div", "Queue ", element("strong", name), `: ${text}`),
-    ),
-    queues_omitted > 0 && element("div.muted", `… and ${counted(queues_omitted, "more queue")}`),
-  );
-}
-
-function missReason(item, index) {
-  let verdict = counted(item.misses, "condition fails", "conditions fail");
-  if (item.misses === 0) verdict = "Paused, or outside its validity window";
-  if (item.misses >= IMPOSSIBLE) verdict = "Never matches";
-  return reason(item, index, badge("warning", verdict));
-}
-
-function reason(item, index, verdict) {
+function reason(item, index, identity) {
   const lines = element("div.lines", tree(item.lines));
   return element(
     "details.reason",
-    { open: index < EXPANDED },
+    { open: index < EXPANDED || (index < MISSES_SHOWN && isHeldUp(item)) },
     element(
       "summary",
       element("strong", shownName(item.id)),
       element("span.muted", shownName(item.owner)),
-      verdict,
+      verdict(item),
+      item.state !== "active" && stateBadge(item),
+      outcomeBadges(item, identity),
       expressionSummary(item.expression),
     ),
-    queueLines(item),
+    outcomeLines(item, identity),
     // Other rules name their values in the lines, so a value that is marked whole would add nothing.
     item.passages.filter(({ pieces }) => item.has_search || pieces.join("") !== pieces[1]).map(passage),
     item.has_search
