@@ -76,6 +76,10 @@ def test_every_request_and_situation_occurs():
 
 
 @pytest.mark.long
+def test_a_refused_large_batch_is_not_written_again_after_another_one_was_stored():
+    assert checked(708981)["full queue"]
+
+
 def test_a_seed_repeats_every_event_at_the_same_time():
     def events(seed):
         found = []

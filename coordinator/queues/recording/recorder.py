@@ -14,7 +14,7 @@ import contextlib
 import copy
 import secrets
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -68,6 +68,7 @@ AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that
 DECISIONS_MAX = 3  # then a publication is stored as a large batch, which waits for the writes before it
 BUSY_RETRY_AFTER_S = 0.02
 JOINT_SIZE_BYTES_MAX = 256 << 10
+REFUSED_BATCHES_KEPT = 16
 _NO_ROWS = chunk_of(Block("", "", 0, {}, []))  # for a record that only changes what queues remember
 
 
@@ -108,7 +109,7 @@ class Recorder:
 
     def __post_init__(self) -> None:
         self._large_batches: dict[str, Budget] = {}  # by tenant
-        self._refused_large_batches: dict[str, _Built] = {}  # the latest of each tenant
+        self._refused_large_batches: dict[str, deque[_Built]] = {}  # the latest few of each tenant
         self._when_shown: dict[
             int, Callable[[StoreError | None], None]
         ] = {}  # by the record of a large batch
@@ -370,8 +371,10 @@ class Recorder:
         tenant, content = tenant_of(matched.publisher), (matched[:3], record.counts, outbox.queues.revision)
         # Check now, or a batch that waits for room would be written with each retry. Only an earlier attempt
         # knows the size with events and texts, and whether a resent batch has the same matches as before.
-        if (refused := self._refused_large_batches.get(tenant)) is not None and refused.content == content:
-            self._check_room(refused.counts, refused.size_bytes, dedup.withdrawn)
+        refused = self._refused_large_batches.setdefault(tenant, deque(maxlen=REFUSED_BATCHES_KEPT))
+        if earlier := next((one for one in refused if one.content == content), None):
+            self._check_room(earlier.counts, earlier.size_bytes, dedup.withdrawn)
+            refused.remove(earlier)
         known = outbox.queues_with(*matched[:3])
         counts = [one for one in (+record.counts).items() if one[0] not in known]
         self._check_room(counts, record.size_bytes_min, dedup.withdrawn)
@@ -384,9 +387,9 @@ class Recorder:
         yield from dedup.complete(header.shares, record.report_offsets)
         if is_stored := bool(header.shares or dedup.updates or dedup.ranks or matched.watched.records):
             counts = [(one.queue, one.count) for one in header.shares]
-            self._refused_large_batches[tenant] = _Built(content, counts, writer.size_bytes)
+            refused.append(_Built(content, counts, writer.size_bytes))
             self._check_room(counts, writer.size_bytes, dedup.withdrawn)
-            del self._refused_large_batches[tenant]
+            refused.pop()
             if dedup.updates:
                 self.withdrawing.add(tenant)
                 yield from writer.add_alerts(dedup.updates, self.alert_state.table.written_ahead)
