@@ -13,7 +13,7 @@ from pubsub_cluster.coordinator.queues.backlog.shares import DEAD
 from pubsub_cluster.coordinator.queues.consuming.gathering import Gathering
 from pubsub_cluster.coordinator.queues.consuming.searches import Search, digest_due_s
 from pubsub_cluster.coordinator.queues.deduplication.rehearsal import Verdict
-from pubsub_cluster.coordinator.queues.problems import HOLDING_UP, problems_of
+from pubsub_cluster.coordinator.queues.problems import HOLDING_UP, lack_of_consumer, problems_of
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
 from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.steps import Steps
@@ -55,9 +55,10 @@ def _with_earlier(
     verdict = verdict._replace(detail=_attempts(queue, latest), is_waiting=True, held_up_by=held_up_by)
     if verdict.outcome == "cooldown":
         return verdict._replace(detail=f"; the last notification is not delivered yet{verdict.detail}")
+    until_us = now.at_us + round(left_s * 1e6)
     return verdict._replace(
         outcome="waiting",
-        until_us=now.at_us + round(left_s * 1e6),
+        until_us=round(until_us, -6) if left_s > 1 else until_us,  # or 08:00 may show as 07:59:59
         waits_for="digest" if verdict.outcome == "new" else "delivery",
         found_us=None,
     )
@@ -72,6 +73,8 @@ def _with_obstacles(
     leases, now_s = durable.consumers.of(queue).leases, time.monotonic()
     problems, found = problems_of(durable, queue, now_s), dict[str, str]()
     if verdict.outcome in _NOTIFIES or verdict.is_waiting:
+        if verdict.outcome == "new":
+            problems |= lack_of_consumer(durable, queue, now_s)
         found = {code: problems[code] for code in HOLDING_UP if code in problems}
         if not verdict.held_up_by and (retry := leases.lanes.retry_of(_owner_of(matched, row), now_s)):
             at = shown_time(queue, now.at_us + round(retry[1] * 1e6))

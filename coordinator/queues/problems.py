@@ -24,15 +24,21 @@ def _delivery_problems(durable: DurableService, queue: Queue, now_s: float) -> I
     if failure := _failure(durable, queue, now_s):
         yield "failing", failure
     if (late_s := overdue_s(durable, queue, now_s)) is not None:
-        has_consumer = queue.defined.settings.webhook or durable.consumers.of(queue).consumer_count(now_s)
-        if late_s >= 0 and not has_consumer:
-            yield "no_consumer", "no consumer has read the queue in the last minute"
+        if late_s >= 0:
+            yield from lack_of_consumer(durable, queue, now_s).items()
         if late_s > OVERDUE_S:
             yield "overdue", "a notification is overdue by more than an hour"
         if is_filling(durable.outbox, queue):
             yield "digests_filling", "the queue is nearly full, so its digests may go out early"
     if queue.dead_count:
         yield "dead_letters", f"the queue has dead letters: {queue.dead_count:,}"
+
+
+def lack_of_consumer(durable: DurableService, queue: Queue, now_s: float) -> dict[str, str]:
+    """Return the problem that a queue has, or gets with its next due notification, if nobody reads it."""
+    if queue.defined.settings.webhook or durable.consumers.of(queue).consumer_count(now_s):
+        return {}
+    return {"no_consumer": "no consumer has read the queue in the last minute"}
 
 
 def _feed_problems(durable: DurableService, queue: Queue) -> Iterator[tuple[str, str]]:
@@ -76,7 +82,7 @@ def _fullness(durable: DurableService, queue: Queue, now_s: float) -> str | None
 
 def _failure(durable: DurableService, queue: Queue, now_s: float) -> str | None:
     consumed = durable.consumers.of(queue)
-    if not (consumed.failures_in_a_row and consumed.last_error and queue.waiting_count):
+    if not (consumed.failures_in_a_row and consumed.last_error and queue.waiting_count > queue.dead_count):
         return None
     # Retries can be hours apart, so an old failure counts while what has failed may still be waiting.
     if now_s - consumed.failed_at_s > max(RECENT_S, oldest_age_s(durable, queue, now_s) or 0.0):

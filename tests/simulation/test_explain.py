@@ -257,6 +257,7 @@ def test_a_failure_and_a_dead_letter_are_told_of_their_own_subscription_only(clu
     client.queue_nack("q", client.queue_receive("q"), error="no such mailbox")
     cluster.stop()
     cluster.start()
+    client.queue_receive("q")
     assert held_up_by() == [("dead_letter",), ()]
     assert "attempts so far: 2; last error: 'no such mailbox'" in str(client.explain("a", {"id": 1, "n": 9}))
     assert list(client.queue_get("q")["problems"]) == ["dead_letters"]
@@ -272,3 +273,17 @@ def test_a_queue_without_room_for_a_refused_batch_is_full_also_for_other_owners(
     assert all("full" in client.explain(id, {"n": 9}).queues["q"].held_up_by for id in "ab")
     client.queue_ack("q", client.queue_receive("q"))
     assert client.queue_get("q")["problems"] == {}
+
+
+def test_a_queue_that_nobody_reads_holds_up_its_first_notification(client):
+    client.queue_put("q")
+    assert client.explain("a", {"n": 9}).queues["q"].held_up_by == ("no_consumer",)
+    assert client.queue_get("q")["problems"] == {}
+
+
+def test_an_undeliverable_address_does_not_hold_up_other_owners(client):
+    client.queue_put("q", attempts_max=1)
+    client.publish({"n": 9})
+    client.queue_nack("q", client.queue_receive("q"), error="no such address")
+    client.subscribe("n > 5", id="b", owner="bob")
+    assert client.explain("b", {"n": 9}).queues["q"].held_up_by == ()

@@ -136,7 +136,8 @@ export function editor({ stored, identity, signal, onClose }) {
     show(found.warnings, drawings(found.outlines, "div.outlines.large"), report(found));
   });
   const sendOnce = repeatableSend();
-  const lossesOf = async (change) => lossesOfSubscription(await get("console/at-stake", { id: stored.id }), change);
+  const lossesOf = async (change) =>
+    lossesOfSubscription(await get("console/at-stake", { id: stored.id }), change, identity);
   const save = action(outcome, async () => {
     if (stored && !isEdited()) return onClose(notice("neutral", `${shownName(stored.id)} is unchanged.`));
     const sent = draft();

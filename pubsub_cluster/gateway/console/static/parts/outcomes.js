@@ -28,7 +28,7 @@ const OBSTACLES = {
 
 function labelsOf({ outcome, is_waiting, held_up_by }) {
   if (outcome === "not_taken") return held_up_by.map(() => ["warning", "Another queue is full"]);
-  const own = is_waiting && outcome === "waiting" ? ["neutral", "Already waiting"] : OUTCOMES[outcome];
+  const own = is_waiting && outcome !== "cooldown" ? ["neutral", "Already waiting"] : OUTCOMES[outcome];
   const obstacles = held_up_by.map((code) => ["bad", OBSTACLES[code]]);
   return own && !(obstacles.length && own[0] === "good") ? [own, ...obstacles] : obstacles;
 }
@@ -46,15 +46,18 @@ export const isHeldUp = ({ queues = [] }) => queues.some((one) => one.outcome !=
 /** A match notifies nobody if all its queues hold it back, so the closed row says that too. */
 export function outcomeBadges(item, identity) {
   const labels = item.is_taken ? item.queues.flatMap(labelsOf) : [withoutQueue(item, identity)];
-  return [...new Map(labels.map(([tone, text]) => [text, badge(tone, text)])).values()];
+  // A full queue refuses the whole batch, but only if that has a notification for it.
+  const isDoubtful = item.queues?.some((one) => one.held_up_by.includes("full"));
+  const shown = (tone, text) => badge(isDoubtful && tone === "good" ? "neutral" : tone, text);
+  return [...new Map(labels.map(([tone, text]) => [text, shown(tone, text)])).values()];
 }
 
 export function outcomeLines(item, identity) {
   const isShown = (one) => one.outcome !== "not_taken" || one.held_up_by.length > 0;
   const others = item.queues?.filter((one) => !isShown(one)).map((one) => one.name) ?? [];
   if (item.queues_omitted) others.push(counted(item.queues_omitted, "more queue"));
-  const line = ({ name, text, held_up_by }) =>
-    element(held_up_by.length ? "div.toned.bad" : "div", "Queue ", queueLink(name), `: ${text}`);
+  const tone = (one) => (one.outcome === "not_taken" ? ".toned.warning" : one.held_up_by.length ? ".toned.bad" : "");
+  const line = (one) => element(`div${tone(one)}`, "Queue ", queueLink(one.name), `: ${one.text}`);
   return element(
     "div.queue-outcomes",
     item.queues?.filter(isShown).map(line),

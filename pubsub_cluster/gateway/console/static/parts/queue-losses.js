@@ -42,7 +42,7 @@ export const lossesOfDeletion = ({ backlog, dead_letters, notify_cleared, rememb
   ].filter(Boolean);
 
 /** The same for a subscription, given what is at stake. `change` is "delete", "pause" or "edit". */
-export function lossesOfSubscription({ alarms, waiting, is_complete }, change) {
+export function lossesOfSubscription({ alarms, waiting, is_complete }, change, identity) {
   const when = {
     delete: "",
     pause: ", unless it is resumed before they are due",
@@ -50,7 +50,10 @@ export function lossesOfSubscription({ alarms, waiting, is_complete }, change) {
   }[change];
   return [
     change === "delete" && alarms > 0 && `This ends ${counted(alarms, "open alarm")}, with a “cleared” message.`,
+    change === "edit" && alarms > 0 && `Its open alarms (${integer(alarms)}) end unless the new rule matches too.`,
     waiting > 0 && `This discards its waiting notifications (${integer(waiting)})${when}.`,
     !is_complete && "The queues are too large to check in full. It may have open alarms or waiting notifications.",
+    identity.owner !== null &&
+      "This account cannot see shared queues. The change may end alarms there, or discard waiting notifications.",
   ].filter(Boolean);
 }
