@@ -9,6 +9,7 @@ index and the kernels need no kind for it. Its second attribute is the one that 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
+from functools import lru_cache
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -74,6 +75,7 @@ _PREDICATE_KINDS = {int(kind): kind for kind in PredicateKind}
 _VALUE_KINDS = {int(kind): kind for kind in ValueKind}
 _RANGE_KINDS = PredicateKind.RANGE, PredicateKind.EXCEPT
 _COMPARE = PredicateKind.COMPARE
+_hidden_name = lru_cache(1_024)(hidden_name)
 
 
 class Heap:
@@ -116,6 +118,8 @@ def encode_predicates(
             constants.append((int(kind), *number_key(constant), 0))
 
     def end_key(end: CanonicalConstant) -> tuple[int, float]:
+        if type(end) is float and -1e18 < end < 1e18:  # as `number_key` does, for the most frequent case
+            return (whole := int(end)), end - whole + 0.0
         if isinstance(end, bytes):
             add_constant(ValueKind.TEXT, end)
             return constant_count + len(constants) - 1, 0.0
@@ -139,7 +143,7 @@ def encode_predicates(
             also_in,
         ) = predicate
         if other is None and (reading := READING_OF_KIND.get(members[0][0] if members else value_kind)):
-            name, other, value_kind = hidden_name(reading, name), name, value_kind and ValueKind.NUMBER
+            name, other, value_kind = _hidden_name(reading, name), name, value_kind and ValueKind.NUMBER
         lo_key = hi_key = _NO_END
         flags = FLAG_IGNORE_CASE if folded else 0
         if lo is not None:

@@ -14,6 +14,7 @@ import numpy.typing as npt
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.catalogue.copy import GONE, Renumbered, read_rows, renumbered
 from pubsub_cluster.shm.catalogue.draft import Draft, Slices
+from pubsub_cluster.shm.catalogue.interning import ROOM_SHARE
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 from pubsub_cluster.shm.catalogue.store import CatalogueCounts, CatalogueStore
 from pubsub_cluster.shm.catalogue.writer import CatalogueWriter
@@ -152,7 +153,10 @@ class CatalogueCutover:
 
     def _intern_predicates(self) -> None:
         first = self._interned_predicates
-        stop = min(first + SLICE_PREDICATES, self._known_predicates)
+        is_decoded = first + SLICE_PREDICATES > self.new.capacity.predicates // ROOM_SHARE  # see `know`
+        stop = min(
+            first + (-(-SLICE_PREDICATES // 32) if is_decoded else SLICE_PREDICATES), self._known_predicates
+        )
         numbers = self._predicates.array[first:stop].tolist()
         self.new.know_predicates(
             predicate

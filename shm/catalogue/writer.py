@@ -76,7 +76,7 @@ class CatalogueWriter:
         self._row_views = [getattr(store.columns, name).data for name in _ROW_COLUMNS]
         self._counts = counts
         self._ensured = NO_COUNTS
-        self._literals = PredicateNumbers(store.capacity.predicates)
+        self._literals = PredicateNumbers(store)
         self._attributes: dict[str, int] = attributes or {}
         self._owners = OwnerNumbers(store.columns)
         self._noted: list[npt.NDArray[np.int64]] | None = None
@@ -397,7 +397,7 @@ class CatalogueWriter:
         moved = CatalogueWriter(store, self._counts, self._attributes)
         moved.know_owners(self._counts.owners)
         moved._literals = self._literals
-        moved._literals.capacity = store.capacity.predicates
+        moved._literals.store = store
         return moved
 
     def take_over(self, packed: PackedCatalogue) -> None:

@@ -6,13 +6,14 @@ The method does not affect labels, except that hashing gives all gaps the same o
 
 from __future__ import annotations
 
+import math
 import os
 from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL, TEST_WIDTH, CodeSpaces
 from pubsub_cluster.workers.kernels.encoding import lookup as kernels
@@ -28,13 +29,14 @@ BYTE_PLACES = 256
 BYTE_PLACES_MAX = 1 << 18
 HASH_COUNT_MIN = 5
 """Fewer constants are found as fast by binary search."""
+GUIDED_COUNT_MIN = 64
 PROBES_MAX = 64
 _SEED = int.from_bytes(os.urandom(8), "little")
-_METHOD_NAMES = ("search", "direct", "hash")
+_METHOD_NAMES = ("search", "direct", "hash", "guided")
 
 
 class LookupChoice(NamedTuple):
-    """How one attribute's values are looked up: ``search``, ``direct`` or ``hash``, by value kind."""
+    """The name of the method by which one attribute's values are looked up, for each value kind."""
 
     numbers: str
     number_count: int
@@ -191,7 +193,22 @@ def _number_methods(spaces: CodeSpaces, is_ordered: npt.NDArray[np.bool_]) -> tu
         elif not is_ordered[attribute] and stop - start >= HASH_COUNT_MIN:
             method[attribute] = kernels.HASH
             size[attribute] = int(_slot_count(np.array([stop - start]))[0])
+        elif stop - start >= GUIDED_COUNT_MIN and (scale := _bucket_scale(_values(spaces, attribute))):
+            method[attribute], size[attribute] = kernels.GUIDED, stop - start + 1
+            low[attribute] = np.float64(scale).view(np.int64)
     return method, low, size
+
+
+def _values(spaces: CodeSpaces, attribute: int) -> F8:
+    own = slice(spaces.number_start[attribute], spaces.number_start[attribute + 1])
+    return spaces.number_whole[own] + spaces.number_part[own]
+
+
+def _bucket_scale(values: F8) -> float:
+    """Return the buckets per unit that give about one constant to each; 0 if doubles cannot express that."""
+    outliers = len(values) >> kernels.OUTLIER_SHIFT
+    spread = values.item(-1 - outliers) - values.item(outliers)
+    return len(values) / spread if 1e-290 < spread < math.inf else 0.0
 
 
 def _direct_places(smallest: int, largest: int, byte_places_left: int) -> tuple[int, int, int]:
@@ -208,7 +225,7 @@ def _direct_places(smallest: int, largest: int, byte_places_left: int) -> tuple[
 
 
 def _number_places(spaces: CodeSpaces, method: I8, low: I8, table: I8) -> I4:
-    """Return the labels of attributes by table, and free slots of those by hash."""
+    """Return the labels of attributes by table, the buckets of guided ones, and free slots of the others."""
     label = np.full(int(table[-1]), -1, np.int32)
     for attribute in np.flatnonzero(method == kernels.DIRECT).tolist():
         first, stop = int(spaces.number_start[attribute]), int(spaces.number_start[attribute + 1])
@@ -218,6 +235,12 @@ def _number_places(spaces: CodeSpaces, method: I8, low: I8, table: I8) -> I4:
         is_constant[place] = 1
         # Constants up to and including a value count twice; a constant itself is one label below its gap.
         label[start:end] = FIRST_NUMBER_LABEL + 2 * np.cumsum(is_constant) - is_constant
+    for attribute in np.flatnonzero(method == kernels.GUIDED).tolist():
+        values = _values(spaces, attribute)
+        with np.errstate(over="ignore"):  # as in `kernels.bucket_of`
+            buckets = (values - values[len(values) >> kernels.OUTLIER_SHIFT]) * _bucket_scale(values)
+        sizes = np.bincount(buckets.clip(0, len(values) - 1).astype(np.int64), minlength=len(values))
+        label[table[attribute] : table[attribute + 1]] = spaces.number_start[attribute] + _starts(sizes)
     return label
 
 

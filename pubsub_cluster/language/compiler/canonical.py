@@ -350,6 +350,12 @@ def threshold(name: str, operator: Operator, number: float) -> Predicate:
     return tuple.__new__(Predicate, fields + last_fields)
 
 
+def interval(name: str, lo: float, hi: float) -> Predicate:
+    """Return the meaning of BETWEEN for an undeclared attribute and two valid, finite, ascending numbers."""
+    ends = _plain_number(lo) if type(lo) is float else lo, _plain_number(hi) if type(hi) is float else hi
+    return tuple.__new__(Predicate, (RANGE, name, NUMERIC, *ends, *THRESHOLDS[Operator.GE][1]))
+
+
 def _between(name: str, atom: Atom, attribute: Attribute | None) -> Literal | None:
     _check_order(atom, atom.lo, attribute)
     _check_order(atom, atom.hi, attribute)

@@ -15,7 +15,7 @@ from typing import Final, cast
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.any_parts import AnyParts
 from pubsub_cluster.language.compiler.arrangement import ATOM
-from pubsub_cluster.language.compiler.canonical import TEXT, with_phrase
+from pubsub_cluster.language.compiler.canonical import NUMERIC, TEXT, interval, threshold, with_phrase
 from pubsub_cluster.language.compiler.circle_parts import CircleParts
 from pubsub_cluster.language.compiler.parts import (
     SPELLING_SIZE_MAX,
@@ -28,7 +28,16 @@ from pubsub_cluster.language.compiler.parts import (
 )
 from pubsub_cluster.language.compiler.text_cuts import Shape, TextCutter
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
-from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Expression, Not, Or, Within
+from pubsub_cluster.language.expression import (
+    WORD_OPERATORS,
+    And,
+    Atom,
+    Expression,
+    Not,
+    Operator,
+    Or,
+    Within,
+)
 from pubsub_cluster.language.geometry import METERS_PER_UNIT
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
@@ -37,6 +46,11 @@ _DECIMAL: Final = r"(-?[0-9]{1,12}(?:\.[0-9]+)?)"
 _circle: Final = re.compile(
     rf"(POINT\([\w.]+, ?[\w.]+\)) WITHIN {_DECIMAL} ?(m|km|mi) OF \({_DECIMAL}, ?{_DECIMAL}\)"
 ).fullmatch
+_BOUND: Final = r"(-?(?:0|[1-9][0-9]{0,11})(?:\.[0-9]{1,20})?)"
+_range: Final = re.compile(rf"([\w.]{{1,64}}) (?:BETWEEN {_BOUND} AND {_BOUND}|([<>]=?) {_BOUND})").fullmatch
+_THRESHOLDS: Final = {one.value: one for one in (Operator.LT, Operator.LE, Operator.GT, Operator.GE)}
+RARE_DIGITS_MIN, RARE_ROOM = 8, 16
+"""An interval with so many decimals hardly recurs. It is not cached, and uses a vocabulary up sooner."""
 _any: Final = re.compile(r"ANY ([\w.]+) ?\((.+)\)").fullmatch
 _first_phrase: Final = re.compile(r""" WORDS ('\w[\w ]*'|"\w[\w ]*")""").search
 
@@ -72,10 +86,13 @@ class TextParts:
             schema, limits, vocabulary, atom_of, lambda text, within: parse_text(text, schema, within)
         )
         self._models: dict[tuple[str, ...], Part] = {}  # conditions with one phrase, by the text around it
+        self._ranged: dict[str, str] = {}  # the undeclared attributes that have had a range, by spelling
         self._phrased_size_max = min(SPELLING_SIZE_MAX, limits.string_size_bytes_max // 4)  # as UTF-8
 
     def part(self, spelling: str) -> Part:
         """Compile a new condition. It is declined unless it means the same between two ANDs."""
+        if found := _range(spelling):
+            return self._range(spelling, *found.groups())
         if found := _circle(spelling):
             return self._circle(*found.groups())
         if found := _any(spelling):
@@ -129,6 +146,25 @@ class TextParts:
             return negation(self._of_tree(tree.child, atoms))
         parts = [self._of_tree(child, atoms) for child in cast("And | Or", tree).children]
         return conjunction(parts) if isinstance(tree, And) else disjunction(parts, self._vocabulary)
+
+    def _range(self, spelling: str, name: str, lo: str, hi: str, sign: str | None, bound: str) -> Part:
+        """Make the predicate without an atom, if the attribute's name has been checked before."""
+        vocabulary, attribute = self._vocabulary, self._ranged.get(name)
+        if attribute is not None and sign:
+            predicate = threshold(attribute, _THRESHOLDS[sign], _number(bound))
+        elif attribute is not None and (start := _number(lo)) < (end := _number(hi)):
+            predicate = interval(attribute, start, end)
+            if len(lo.partition(".")[2]) + len(hi.partition(".")[2]) >= RARE_DIGITS_MIN:
+                vocabulary.room -= RARE_ROOM
+                return Part(ATOM, (vocabulary.add(predicate),))
+        else:
+            part = self._operand(spelling)
+            first = vocabulary.predicates[part.numbers[0]]
+            is_plain = part.outline == ATOM and first.value_kind is NUMERIC and first.attribute is not None
+            if is_plain and self._schema.resolve(cast(str, first.attribute)) is None:
+                self._ranged[name] = cast(str, first.attribute)
+            return part
+        return self._spellings.keep(spelling, Part(ATOM, (vocabulary.add(predicate),)))
 
     def _with_phrase(self, spelling: str, written: str, phrase: str) -> Part:
         """Copy the predicate of a condition that differs only in its phrase, as a site's searches do."""

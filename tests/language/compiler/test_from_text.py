@@ -21,7 +21,7 @@ from tests.support.scale import scaled
 
 DECLARED = (Attribute("a", DomainKind.INTEGER, unique=True), Attribute("orders", DomainKind.STRING))
 NAMES = ["a", "b", "b", "orders", "order", "`order`", "not.x", "é", "`x AND y`", "$c", "any", "ignore"]
-NUMBERS = ["1", "1.0", "-2", "007", "2.5e1", "9223372036854775807"]
+NUMBERS = ["1", "1.0", "-2", "007", "2.5e1", "9223372036854775807", "-0.0", "0.1250", "3.00000"]
 STRINGS = ['"x"', "'x'", '""', '"a = 1 AND b = 1"', r'"\"\n"', "'é,1)'", '"{}"', '"*x?"', r'"\\"']
 ODD = [
     *("AND", "OR", "NOT", "EXISTS", "IN", "BETWEEN", "TRUE", "NULL", "inf", "-inf", "ATTRIBUTE", "CASE"),

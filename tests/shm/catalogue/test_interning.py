@@ -9,6 +9,7 @@ from pubsub_cluster import Engine
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow, interning
+from pubsub_cluster.shm.catalogue.draft import NewRows
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from tests.support.mixed_catalogue import mixed_events, mixed_rules, naive_matches
@@ -27,7 +28,7 @@ def small_memory(monkeypatch):
 def test_only_ranges_and_few_numbers_repeat_also_after_a_restart_and_a_merge():
     random, writer, forms = Random(1), CatalogueWriter.in_memory(4_096), []
     for step in range(12):
-        new = [normalise(parse_text(random.choice(RULES).format(n=random.randrange(20)))) for _ in range(50)]
+        new = [normalise(parse_text(random.choice(RULES).format(n=random.randrange(8)))) for _ in range(50)]
         writer.append_many(NewRow(at + 1, str(at), None, form) for at, form in enumerate(new, len(forms)))
         forms += new
         if step % 3 == 2:
@@ -40,17 +41,39 @@ def test_only_ranges_and_few_numbers_repeat_also_after_a_restart_and_a_merge():
     assert [reader.normal_form(row) for row in range(len(forms))] == forms
     stored = Counter(map(reader.predicate, range(writer.counts().predicates)))
     repeated = [predicate for predicate, count in stored.items() if count > 1]
-    assert repeated and all(map(interning._may_repeat, repeated))
-    assert None in writer.predicates
+    assert all(map(interning._may_repeat, repeated))
+    assert None in writer.predicates and len(stored) > 50
 
 
-def test_nothing_is_forgotten_once_a_share_of_the_room_is_used(monkeypatch):
+def test_a_restart_forgets_nothing_beyond_a_share_of_the_room(monkeypatch):
     monkeypatch.setattr(interning, "ROOM_SHARE", 1 << 15)  # 32 predicates
     writer = CatalogueWriter.in_memory(4_096)
     forms = [normalise(parse_text(f"a > {n}")) for n in range(100)] * 10
     for at, form in enumerate(forms):
         writer.append_many([NewRow(at + 1, str(at), None, form)])
-    assert 100 < writer.counts().predicates <= 100 + 32
+    assert writer.counts().predicates == 100
+    restarted = CatalogueWriter.in_memory(4_096)
+    restarted.take_over(pack_catalogue(writer.columns, writer.counts(), 0))
+    restarted.append_many(NewRow(at + 1, str(at), None, form) for at, form in enumerate(forms, len(forms)))
+    assert 100 < restarted.counts().predicates <= 100 + 32
+
+
+@pytest.mark.parametrize("hashed", [hash, lambda _: 0, lambda one: hash(one) % 3 << 16])
+def test_ranges_are_stored_once_despite_equal_hashes_and_rollbacks(monkeypatch, hashed):
+    monkeypatch.setattr(interning, "hash", hashed, raising=False)
+    random, writer, forms = Random(3), CatalogueWriter.in_memory(4_096), []
+    for _ in range(40):
+        texts = [f"a BETWEEN 0 AND {random.randrange(1, 60)}.5" for _ in range(random.choice([1, 2, 9]))]
+        new = [normalise(parse_text(text)) for text in texts]
+        rows = [NewRow(at + 1, str(at), None, form) for at, form in enumerate(new, len(forms))]
+        writer.append_ahead(NewRows(*zip(*rows, strict=True)))
+        if random.random() < 0.3:
+            writer.take_back()
+        else:
+            writer.show(len(new))
+            forms += new
+    assert list(map(CatalogueReader.of(writer).normal_form, range(len(forms)))) == forms
+    assert writer.counts().predicates == len(set(forms))
 
 
 @pytest.mark.long

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.language.values import number_key
-from pubsub_cluster.shm.index.code_space import CodeSpaces
+from pubsub_cluster.shm.index.code_space import CodeSpaces, number_label
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.encoding import lookups
 from pubsub_cluster.workers.encoding.lookups import build_lookup, choices_of
@@ -142,6 +142,23 @@ def test_lookup_method_depends_on_the_constants() -> None:
     assert choices_of(build_lookup(spaces_of(tiny), equality))[1].numbers == "search"
     far = [0, 1 << 62, 1 << 61, 5, 6, 7]
     assert choices_of(build_lookup(spaces_of(far)))[1].numbers == "search"
+
+
+@pytest.mark.parametrize("scale", [1e-200, 1e-9, 1.0, 1e15, 2.0**62, 1e300])
+@pytest.mark.parametrize("is_skewed", [False, True])
+def test_buckets_find_the_labels_of_a_binary_search(scale: float, is_skewed: bool) -> None:
+    random = np.random.default_rng(1)
+    drawn = scale * (random.lognormal(0, 3, 300) if is_skewed else random.uniform(-1, 1, 300))
+    constants = [*drawn.tolist(), -np.inf, np.inf, 2**53, 2**53 + 1, 2**63 - 1, -(2**63), 0]
+    spaces = spaces_of(constants)
+    lookup = build_lookup(spaces)
+    assert choices_of(lookup)[1].numbers == "guided"
+    near = [*np.nextafter(drawn, np.inf).tolist(), *np.nextafter(drawn, -np.inf).tolist(), 2**53 + 2, 1e308]
+    keys = list(map(number_key, constants + near))
+    whole, part = (frozen(np.array(one)) for one in zip(*keys, strict=True))
+    out = outputs(len(keys))
+    encode.encode_numbers(frozen(np.zeros(len(keys), np.int32)), (whole, part), lookup.numbers, 1, 0, out)
+    assert out[1][: len(keys)].tolist() == [number_label(spaces, 1, key) for key in keys]
 
 
 def test_direct_table_covers_the_byte_range_when_close_to_it() -> None:

@@ -14,10 +14,12 @@ from pubsub_cluster.shm.index.code_space import FALSE_LABEL, MISSING_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.encoding.lookup import (
     DIRECT,
+    GUIDED,
     INT8_MAX,
     INT8_MIN,
     Lookup,
     NumberLookup,
+    bucket_of,
     number_label,
     text_label,
 )
@@ -33,6 +35,8 @@ COLUMN_TYPE, COLUMN_ATTRIBUTE, COLUMN_VALID, COLUMN_VALUES, COLUMN_OFFSETS, COLU
 COLUMN_UNLESS, COLUMN_READING, COLUMN_WIDTH = 6, 7, 8
 NO_BUFFER = -1
 BLOCK_EVENTS = LINE_BYTES = 64
+CACHED_CONSTANTS_MAX = 1 << 14
+"""With more number constants than this, a lookup would wait for memory unless it is prefetched."""
 _BYTES = 8
 
 
@@ -52,6 +56,23 @@ def prefetch_block(data: U1, columns: I8, first: int) -> None:
             last = columns[at, COLUMN_VALUES] + item * first + LINE_BYTES - 1
             for line in range(item):
                 prefetch(data, last + LINE_BYTES * line)
+
+
+@leaf
+def prefetch_buckets(
+    data: U1, at: int, attribute: int, numbers: NumberLookup, to: tuple[int, int, int], scratch: I4
+) -> None:
+    """Prefetch the buckets of the doubles from `at` on, and then their constants; `to` as below."""
+    for place in range(to[0], to[1], to[2]):
+        value = double_of(load_word(data, at))
+        bucket = bucket_of(numbers, attribute, value if value == value else 0.0)
+        scratch[Index(place)] = bucket
+        prefetch(numbers.number_slot, bucket)
+        at += _BYTES
+    for place in range(to[0], to[1], to[2]):
+        constant = numbers.number_slot[Index(scratch[Index(place)])]
+        prefetch(numbers.number_whole, constant)
+        prefetch(numbers.number_part, constant)
 
 
 @leaf
@@ -170,6 +191,7 @@ def encode_columns(
     to = int64(0)
     begin, until = span
     _, out_label = out
+    is_large = len(lookup.numbers.number_whole) > CACHED_CONSTANTS_MAX
     for first in range(begin, until, BLOCK_EVENTS):
         stop = min(first + BLOCK_EVENTS, until)
         end = to + (stop - first) * width
@@ -184,6 +206,11 @@ def encode_columns(
                 start = values + item * first, item
                 direct_labels(data, start, attribute, lookup.numbers, (to + at, end, width), out_label)
             else:
+                if kind == DOUBLES and is_large and lookup.numbers.number_method[attribute] == GUIDED:
+                    places = to + at, end, width
+                    prefetch_buckets(
+                        data, values + item * first, attribute, lookup.numbers, places, out_label
+                    )
                 column = kind, attribute, valid, values, columns[at, COLUMN_OFFSETS], item, unless, reading
                 column_labels(data, column, (first, stop), lookup, (to + at, width), out_label)
         to = drop_gaps(first - begin, stop - begin, columns, to, entry_start, out) if has_gaps else end

@@ -1,6 +1,7 @@
-"""Looks up a value's label (`shm.index.code_space`) by one of three methods.
+"""Looks up a value's label (`shm.index.code_space`) by one of four methods.
 
 - SEARCH: binary search among the attribute's constants. Always applicable.
+- GUIDED: the same among the few constants of one bucket, for many constants. Buckets are equally wide.
 - DIRECT: a table indexed by value, for dense integer constants.
 - HASH: a hash table, for attributes without range predicates. All other values get the first gap label.
 
@@ -14,12 +15,13 @@ from typing import NamedTuple
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U8
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
-from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
+from pubsub_cluster.workers.kernels.scalars import Word, float64, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import (
     MIX_A,
     MIX_B,
     WORD_BYTES,
+    double_of,
     hash_of,
     integer_of,
     same_tails,
@@ -27,7 +29,9 @@ from pubsub_cluster.workers.kernels.text import (
     word_of,
 )
 
-SEARCH, DIRECT, HASH = 0, 1, 2
+SEARCH, DIRECT, HASH, GUIDED = range(4)
+OUTLIER_SHIFT = 6
+"""Buckets leave out a 64th of the constants at each end, so that a far one does not make them wide."""
 PREFIX_BYTES = 8
 NO_CONSTANT = -1
 INT8_MIN, INT8_MAX = -128, 127
@@ -44,10 +48,10 @@ class NumberLookup(NamedTuple):
     number_first: I8  # [A+1], the constants of an attribute
     number_whole: I8
     number_part: F8
-    number_low: I8  # [A], DIRECT: the integer of the first place, below all constants
+    number_low: I8  # [A], DIRECT: the integer of the first place; GUIDED: the bits of buckets per unit
     number_table: I8  # [A+1], the part of `direct_label` or `number_slot`
     direct_label: I4
-    number_slot: I4
+    number_slot: I4  # HASH: constants; GUIDED: the first constant of each bucket, and the end
     seed: Word
 
 
@@ -132,7 +136,7 @@ def number_label(numbers: NumberLookup, attribute: int, whole: int, part: float)
             at = (at + 1) & mask
             found = numbers.number_slot[table + at]
         return int64(FIRST_NUMBER_LABEL)
-    lo = _first_not_below(numbers, first, stop, whole, part)
+    lo = _first_not_below(numbers, attribute, whole, part)
     label = int64(FIRST_NUMBER_LABEL + 2 * (lo - first))
     if lo < stop and numbers.number_whole[lo] == whole and numbers.number_part[lo] == part:
         label += 1
@@ -140,8 +144,23 @@ def number_label(numbers: NumberLookup, attribute: int, whole: int, part: float)
 
 
 @leaf
-def _first_not_below(numbers: NumberLookup, first: int, stop: int, whole: int, part: float) -> int:
-    lo, hi = int64(first), int64(stop)
+def bucket_of(numbers: NumberLookup, attribute: int, value: float) -> int:
+    """Return the place in `number_slot` of a value's bucket. Rounding is harmless: it keeps the order."""
+    first, table = numbers.number_first[attribute], numbers.number_table[attribute]
+    at = Index(first + ((numbers.number_first[attribute + 1] - first) >> OUTLIER_SHIFT))
+    origin = float64(numbers.number_whole[at]) + numbers.number_part[at]
+    bucket = (value - origin) * double_of(uint64(numbers.number_low[attribute]))
+    return int64(
+        table + int64(min(max(bucket, 0.0), float64(numbers.number_table[attribute + 1] - table - 2)))
+    )
+
+
+@leaf
+def _first_not_below(numbers: NumberLookup, attribute: int, whole: int, part: float) -> int:
+    lo, hi = int64(numbers.number_first[attribute]), int64(numbers.number_first[attribute + 1])
+    if numbers.number_method[attribute] == GUIDED:
+        bucket = bucket_of(numbers, attribute, float64(whole) + part)
+        lo, hi = int64(numbers.number_slot[Index(bucket)]), int64(numbers.number_slot[Index(bucket + 1)])
     while lo < hi:
         mid = (lo + hi) >> 1
         constant = numbers.number_whole[mid]
@@ -158,7 +177,7 @@ def has_constant_within(
 ) -> bool:
     """Return whether an attribute has a constant in a closed range of number keys."""
     stop = numbers.number_first[attribute + 1]
-    at = _first_not_below(numbers, numbers.number_first[attribute], stop, lo[0], lo[1])
+    at = _first_not_below(numbers, attribute, lo[0], lo[1])
     return at < stop and (numbers.number_whole[at], numbers.number_part[at]) <= hi
 
 
