@@ -81,7 +81,7 @@ from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.coordinator.subscriptions.addressing import Addressing
 from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
-from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, reader_of
+from pubsub_cluster.coordinator.subscriptions.engine_support import limit_size, limits_of, reader_of
 from pubsub_cluster.coordinator.subscriptions.rule_facts import RuleFacts
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
 from pubsub_cluster.coordinator.transport.backend import TUNER, Backend
@@ -160,6 +160,7 @@ class Components:
             keep_trial(tried, resources.data_dir, self.store)
             del tried
         self.registry = Registry(resources.catalogue, config.schema, limits_of(config), reader_of(config))
+        limit_size(config, self.registry)
         self.registry.expression_of = partial(row_expression, self.registry, self.store)
         self.registry.linter.real_clock = not config.injected_clock
         self.turn = TurnTimer()

@@ -15,6 +15,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.config import ENGINE_SUBSCRIPTIONS_MAX, LAYOUT_ENGINE, ClusterConfig
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.compiler.from_conditions import ConditionCompiler
+from pubsub_cluster.language.compiler.vocabulary import unnumbered
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader, Form, decoded
@@ -22,7 +23,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.entry_points import engine_plugin
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from pubsub_cluster.registry.registry import Registry
 
@@ -92,6 +93,19 @@ def reader_of(config: ClusterConfig) -> Callable[[Schema, Limits], ExpressionRea
     if config.engine == LAYOUT_ENGINE:
         return ExpressionReader
     return partial(SupportedReader, engine=config.engine)
+
+
+def limit_size(config: ClusterConfig, registry: Registry) -> None:
+    """Have a registry refuse the subscriptions with which the engine's index would be too large."""
+    if config.engine == LAYOUT_ENGINE or engine_plugin().MATCHERS[config.engine].check_size is None:
+        return
+    size = engine_plugin().SizeCheck(config.engine)
+
+    def check(*given: Iterable[Form | None]) -> None:
+        staged, new = (list(map(unnumbered, filter(None, forms))) for forms in given)
+        size.check(registry.reader, registry.catalogue.counts().rows, staged, new)
+
+    registry.staging.check_size = check
 
 
 def check_stored(config: ClusterConfig, registry: Registry) -> None:

@@ -9,17 +9,22 @@ of thousands.
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import chain
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.errors import CallerError, LimitError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.denormalise import expression_of
 from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.papers.common.matching.conjunctions import ABSENT, Conjunctions, columns_of
+from pubsub_cluster.papers.common.matching.dimensions import Dimensions
+from pubsub_cluster.papers.lesub.algorithms.store import NOTHING, Store
 from pubsub_cluster.papers.matchers import MATCHERS, make_matcher
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
@@ -29,7 +34,12 @@ from pubsub_cluster.workers.kernels._jit import compile_cooperatively
 from pubsub_cluster.workers.matching.engine import MatchEngine, MatchResult
 from pubsub_cluster.workers.matching.warm_up import one_event_payloads
 
-__all__ = ["MATCHERS", "MatcherEngine", "make_matcher"]  # see `system.entry_points.engine_plugin`
+__all__ = [
+    "MATCHERS",
+    "MatcherEngine",
+    "SizeCheck",
+    "make_matcher",
+]  # see `system.entry_points.engine_plugin`
 
 BUILD_ROWS_MIN = 1_000
 """Rebuild instead of inserting when at least this many new rows double the matcher's size."""
@@ -151,14 +161,61 @@ class MatcherEngine(MatchEngine):
             self._stop = row_stop
 
     def _take(self, rows: I8) -> None:
-        if len(rows) >= max(BUILD_ROWS_MIN, len(self._held)):
-            everything = chain(self._held.tolist(), rows.tolist())
-            self._matcher.build([(row, self._expression(row)) for row in everything])
-            self._held = np.concatenate((self._held, rows))
-            return
-        for row in rows.tolist():
-            self._matcher.insert(row, self._expression(row))
-            self._held = np.append(self._held, row)
+        everything = np.concatenate((self._held, rows))
+        if len(rows) < max(BUILD_ROWS_MIN, len(self._held)):
+            with suppress(CallerError):  # spare capacity may exceed a limit that a build keeps
+                for row in rows.tolist():
+                    self._matcher.insert(row, self._expression(row))
+                    self._held = np.append(self._held, row)
+                return
+        self._matcher.build([(row, self._expression(row)) for row in everything.tolist()])
+        self._held = everything
 
     def _expression(self, row: int) -> Expression:
         return expression_of(self._catalogue.normal_form(row))
+
+
+class SizeCheck:
+    """Lets a coordinator refuse the subscriptions with which a worker's matcher would be too large."""
+
+    def __init__(self, name: str) -> None:
+        self._name, self._check = name, MATCHERS[name].check_size
+        self._catalogue: CatalogueReader | None = None
+        self._store, self._dimensions, self._stop = Store(NOTHING), Dimensions(ABSENT), 0
+        self._refusal: tuple[int, str] | None = None  # the live count at which one more did not fit, and why
+
+    def check(
+        self, catalogue: CatalogueReader, row_stop: int, staged: list[NormalForm], new: list[NormalForm]
+    ) -> None:
+        """Raise `LimitError` unless some new subscriptions fit beside the live rows and the staged ones."""
+        if self._check is None or not any(form.clauses for form in new):
+            return
+        if catalogue is not self._catalogue:
+            self._catalogue, self._store, self._dimensions = catalogue, Store(NOTHING), Dimensions(ABSENT)
+            self._stop = 0
+        is_live = catalogue.columns.removed_version[:row_stop] == 0
+        rows = (self._stop + np.flatnonzero(is_live[self._stop :])).tolist()
+        self._store.add(self._columns({row: catalogue.normal_form(row) for row in rows}))
+        self._stop, count = row_stop, int(is_live.sum()) + len(staged)
+        # A trial can take seconds, so a full matcher gets no other until a subscription is removed.
+        if self._refusal is None or count < self._refusal[0]:
+            self._store.is_live[: self._store.count] = is_live[self._store.owner[: self._store.count]]
+            trial = Store(self._store.live())
+            trial.add(self._columns(dict(enumerate(staged + new, row_stop))))
+            try:
+                self._check(trial.live())
+            except CallerError as error:
+                reason = error.condition
+                self._refusal = (count, reason) if len(new) == 1 else self._refusal
+            else:
+                self._refusal = None
+                return
+        else:
+            reason = self._refusal[1]
+        remedy = "Remove subscriptions, or start the cluster without --engine."
+        raise LimitError(f"the cluster's engine {self._name} is full: {reason}", remedy=remedy)
+
+    def _columns(self, forms: dict[int, NormalForm]) -> Conjunctions:
+        return columns_of(
+            {at: expression_of(one) for at, one in forms.items()}, self._dimensions, EMPTY_SCHEMA
+        )

@@ -12,10 +12,10 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, MutableMapping, Sequence
+from collections.abc import Callable, Iterable, MutableMapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import compress, count, groupby, repeat
+from itertools import compress, count, groupby, islice, repeat
 from operator import add, attrgetter
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
@@ -246,6 +246,8 @@ class Staging:
         Returns whether a set, by its qualified name, has applied members.
     check_queues, carry_over : callable
         A cluster sets these to the methods of `Addressing`. An engine has no queues.
+    check_size : callable
+        Takes the forms of the staged changes and of further ones; raises if the workers could not hold them.
     leftovers : list
         The lists and dictionaries that a large set has left, which the coordinator frees in slices.
     """
@@ -272,6 +274,7 @@ class Staging:
         self.conditions = ClearConditions(self.linter)
         self.guard: Guard | None = None
         self.has_set: Callable[[str], bool] = lambda _: False
+        self.check_size: Callable[[Iterable[Form | None], Iterable[Form | None]], None] = lambda *_: None
         self.check_queues: Callable[[str, tuple[str, ...]], None] = lambda *_: None
         self.carry_over: Callable[[Change, Form, LiveSubscription, Change | None], Change] = (
             lambda change, *_: change
@@ -359,6 +362,7 @@ class Staging:
         undos = self._undos = []
         try:
             staged = stage(given)
+            self.check_size(islice(self._forms, first), self._forms[first:])
             # A small set may still wait for its commit, and rows are in the order of their versions.
             self._write(self._catalogue(), slice(self._written_count, None))
         except Exception:
@@ -655,6 +659,7 @@ class Staging:
         if [NEW if row < 0 else self._revision_of(row) for row in self._find_rows(ids)] != prepared.revisions:
             return []
         try:
+            self.check_size(self._forms, prepared.forms)
             self.reserved = self._reserved_with(prepared.capacity)
         except LimitError, SegmentError:
             return []
@@ -729,7 +734,10 @@ class Staging:
         answer = {} if is_of_set else self.answer_of(change, form)
         if not change.enabled:
             stored = PAUSED
-        reserved = self._reserved_with(changes_bound([change], [stored])) if is_of_set else self.reserved
+        reserved = self.reserved
+        if is_of_set:
+            self.check_size(self._forms, [stored])
+            reserved = self._reserved_with(changes_bound([change], [stored]))
         self._stage(change, stored)
         self.reserved = reserved
         return answer

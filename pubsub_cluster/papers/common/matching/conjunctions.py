@@ -19,6 +19,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.language.compiler.denormalise import atom_of
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -149,7 +150,11 @@ class ConjunctionMatcher(RowMatcher):
         reason = unsupported_reason(expression, self._schema, self._why_kind, CONJUNCTIONS_MAX)
         if reason is not None or self._refuses is None:
             return reason
-        return self._refuses(columns_of({0: expression}, Dimensions(ABSENT), self._schema))
+        # Also each predicate alone: a conjunction that no single value satisfies may hold for a set.
+        atoms = map(atom_of, single_valued_form(expression, self._schema).predicates)
+        return self._refuses(columns_of({0: expression}, Dimensions(ABSENT), self._schema)) or self._refuses(
+            columns_of(dict(enumerate(atoms)), Dimensions(ABSENT), self._schema)
+        )
 
     def memory_bytes(self) -> int:
         """See `interface.Matcher`."""

@@ -3,25 +3,27 @@
 Numbers are doubles and booleans 0 or 1. Strings are dictionary-encoded in order of first use by a
 subscription (RIABOV section 1), with `UNNAMED` for all others, so they support only equality.
 
-An event needs the fallback if it has several values for an attribute, an integer that no double represents,
-the sentinel for absence, or a string or boolean in an attribute-to-attribute comparison. Callers evaluate
-these rare events against each subscription directly.
+An event with several values in a dimension has a row for each combination of them. A row is *inexact* if it
+has an integer that no double represents, the sentinel for absence, a number that was sent as text, or a
+string or boolean in an attribute-to-attribute comparison. `row_matcher` corrects the answers for both kinds.
 """
 
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8, expand_slices
 from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import check_limit
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import Expression, Reading, has_computed
-from pubsub_cluster.language.predicate import KIND_OF_READING, NormalForm, Predicate, PredicateKind, ValueKind
+from pubsub_cluster.language.predicate import READING_OF_KIND, NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.readings import hidden_name
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.papers.common.matching.interface import WHY_COMPUTED
@@ -30,6 +32,9 @@ from pubsub_cluster.protocol.batch.raw_readings import read_entries, with_readin
 
 UNNAMED = -1.0
 """A text that no subscription names."""
+MORE_ROWS_MAX = 1 << 16
+"""Rows of a batch beyond one for each event."""
+type Mask = npt.NDArray[np.bool_]
 
 
 class Rows(NamedTuple):
@@ -37,13 +42,17 @@ class Rows(NamedTuple):
 
     Attributes
     ----------
-    values : float64[events, dimensions]
-    needs_fallback : bool[events]
-        Events that cannot be encoded as a row.
+    values : float64[rows, dimensions]
+    event : int64[rows]
+        Ascending. A refused event has no row.
+    is_irregular, is_inexact : bool[events]
+        Whether an event has several rows or an inexact one, and whether it has the latter.
     """
 
     values: F8
-    needs_fallback: npt.NDArray[np.bool_]
+    event: I8
+    is_irregular: Mask
+    is_inexact: Mask
 
 
 class Dimensions:
@@ -75,10 +84,7 @@ class Dimensions:
         return self._dimension.setdefault((name, kind), len(self._dimension))
 
     def of_compared(self, name: str) -> int:
-        """Return the numeric dimension of an attribute that is compared with another attribute.
-
-        An event with a string or boolean there needs the fallback.
-        """
+        """Return the numeric dimension of an attribute that is compared with another attribute."""
         self._compared.add(name)
         return self.of(name, ValueKind.NUMBER)
 
@@ -89,62 +95,84 @@ class Dimensions:
             return float(texts.setdefault(value, len(texts)))
         return float(value)
 
-    def rows(self, batch: RawBatch) -> Rows:
-        """Return the events of a batch."""
-        values = np.full((batch.event_count, self.count), self._absent)
-        needs_fallback = np.zeros(batch.event_count, np.bool_)
-        for name in dict.fromkeys(name for name, _ in self._dimension):
-            entries = batch.attributes.get(name)
-            if entries is not None:
-                needs_fallback |= self._fill(name, entries, values)
-            if batch.wide:
-                needs_fallback[[wide.event for wide in batch.wide.get(name, ())]] = True
-        needs_fallback[list(batch.refused)] = False
-        return Rows(values, needs_fallback)
+    def translated(self, values: F8, earlier: Dimensions) -> F8 | None:
+        """Return rows of `earlier` dimensions as rows of these; None unless they have each of these."""
+        columns = [earlier._dimension.get(key, len(values.T)) for key in self._dimension]
+        if not columns or max(columns) >= len(values.T):
+            return None
+        values = values[:, columns].copy()
+        for (name, kind), dimension in self._dimension.items():
+            if kind is ValueKind.TEXT:
+                known, column = self._texts.get(name, {}), values[:, dimension]
+                numbers = np.array(
+                    [*(known.get(one, UNNAMED) for one in earlier._texts.get(name, ())), UNNAMED]
+                )
+                column[column >= 0] = numbers[column[column >= 0].astype(np.int64)]
+        return values
 
-    def _fill(self, name: str, entries: AttributeEntries, values: F8) -> npt.NDArray[np.bool_]:
-        """Write the values of one attribute; return which events need the fallback."""
+    def rows(self, batch: RawBatch) -> Rows:
+        """Return the events of a batch; raises `LimitError` beyond `MORE_ROWS_MAX`."""
+        values = np.full((batch.event_count, self.count), self._absent)
+        is_inexact, is_kept = np.zeros(batch.event_count, np.bool_), np.ones(batch.event_count, np.bool_)
+        is_kept[list(batch.refused)] = False
+        several: list[tuple[int, F8, F8]] = []
+        for (name, kind), dimension in self._dimension.items():
+            if (entries := batch.attributes.get(name)) is not None:
+                event, value = self._values(name, kind, entries, is_inexact)
+                values[event, dimension] = value
+                if not (event[1:] > event[:-1]).all():
+                    pairs = np.unique(np.stack((event, value)), axis=1)
+                    several.append((dimension, pairs[0], pairs[1]))
+            if batch.wide:
+                is_inexact[[wide.event for wide in batch.wide.get(name, ())]] = True
+        event_of = np.flatnonzero(is_kept)
+        values = values[event_of] if batch.refused else values
+        for dimension, event, value in several:
+            counts = np.bincount(event.astype(np.int64), minlength=batch.event_count)
+            copies = np.maximum(counts[event_of], 1)
+            more_count, what = int(copies.sum()) - batch.event_count, "combinations of an event's values"
+            check_limit("combinations_max", more_count, MORE_ROWS_MAX, what, "Use the default engine.")
+            places = expand_slices((counts.cumsum() - counts)[event_of], copies)
+            values, event_of = values.repeat(copies, axis=0), event_of.repeat(copies)
+            has_value = counts[event_of] > 0
+            values[has_value, dimension] = value[places[has_value]]
+        is_inexact &= is_kept
+        has_several = np.bincount(event_of, minlength=batch.event_count) > 1
+        is_compared = has_several if self._compared else False  # both sides may need values of their own
+        return Rows(values, event_of, has_several | is_inexact, is_inexact | is_compared)
+
+    def _values(
+        self, name: str, kind: ValueKind, entries: AttributeEntries, is_inexact: Mask
+    ) -> tuple[Any, F8]:
+        """Return the events and values of a dimension, and mark the events for which they are inexact."""
         numbers, texts, booleans = entries
-        count = np.zeros(len(values), np.int64)
-        needs_fallback = np.zeros(len(values), np.bool_)
-        if numbers is not None:
-            is_far = np.abs(numbers.part) >= 1.0
-            value = np.where(is_far, numbers.part, numbers.whole + numbers.part)
-            # Only integers can be inexact: a fraction came from a double, so whole + part is exact.
-            is_rounded = (numbers.part == 0.0) & ~_is_double(numbers.whole)
-            needs_fallback[numbers.event[is_rounded | (value == self._absent)]] = True
-            self._write((name, ValueKind.NUMBER), numbers.event, value, values)
-            count += np.bincount(numbers.event, minlength=len(values))
-        if texts is not None:
+        if kind is ValueKind.BOOLEAN and booleans is not None:
+            return booleans.event, booleans.value.astype(np.float64)
+        if kind is ValueKind.TEXT and texts is not None:
             known, data = self._texts.get(name, {}), texts.data.tobytes()
             ends = zip(texts.start.tolist(), texts.end.tolist(), strict=True)
-            found = np.array([known.get(data[start:end], UNNAMED) for start, end in ends], np.float64)
-            self._write((name, ValueKind.TEXT), texts.event, found, values)
-            if name in self._ranged:
-                needs_fallback[read_entries(Reading.NUMBER, texts).event] = True
-            count += np.bincount(texts.event, minlength=len(values))
-        for reading in Reading.TIME, Reading.DATE:
-            key, hidden = (name, KIND_OF_READING[reading]), hidden_name(reading, name)
-            if key in self._dimension:
-                read = with_readings(RawBatch(len(values), {name: entries}, {}), [hidden]).attributes
-                if (times := read.get(hidden, AttributeEntries()).numbers) is not None:
-                    needs_fallback[times.event[~_is_double(times.whole) | (times.whole == self._absent)]] = (
-                        True
-                    )
-                    self._write(key, times.event, times.whole.astype(np.float64), values)
-        if booleans is not None:
-            self._write((name, ValueKind.BOOLEAN), booleans.event, booleans.value.astype(np.float64), values)
-            count += np.bincount(booleans.event, minlength=len(values))
-        if name in self._compared:
-            for others in (texts, booleans):
-                if others is not None:
-                    needs_fallback[others.event] = True
-        return needs_fallback | (count > 1)
-
-    def _write(self, key: tuple[str, ValueKind], event: Any, value: F8, values: F8) -> None:
-        dimension = self._dimension.get(key)
-        if dimension is not None:
-            values[event, dimension] = value
+            return texts.event, np.array(
+                [known.get(data[start:end], UNNAMED) for start, end in ends], np.float64
+            )
+        found = [numbers] if kind is ValueKind.NUMBER else []
+        if kind is ValueKind.NUMBER and texts is not None and name in self._ranged:
+            found.append(read := read_entries(Reading.NUMBER, texts))
+            is_inexact[read.event] = True  # an equality does not read text
+        elif kind in (ValueKind.TIME, ValueKind.DATE):
+            hidden = hidden_name(READING_OF_KIND[kind], name)
+            given = with_readings(RawBatch(len(is_inexact), {name: entries}, {}), [hidden]).attributes
+            found.append(given.get(hidden, AttributeEntries()).numbers)
+        for others in (texts, booleans) if name in self._compared else ():
+            is_inexact[others.event if others else []] = True
+        if not (found := list(filter(None, found))):
+            return np.zeros(0, np.int32), np.zeros(0)
+        event, whole, part = found[0] if len(found) == 1 else map(np.append, *found)
+        value = np.where(np.abs(part) >= 1.0, part, whole + part)
+        # Only integers can be inexact: a fraction came from a double, so whole + part is exact.
+        is_absent = value == self._absent
+        is_inexact[event[((part == 0.0) & ~_is_double(whole)) | is_absent]] = True
+        value[is_absent] = -sys.float_info.max
+        return event, value
 
 
 def _is_double(whole: I8) -> npt.NDArray[np.bool_]:

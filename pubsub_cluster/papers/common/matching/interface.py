@@ -7,14 +7,13 @@ the language reports this through `supports` and refuses other subscriptions.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple, NoReturn, Protocol, TypeAlias
+from typing import Any, NamedTuple, NoReturn, Protocol, TypeAlias
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 
 WHY_COMPUTED = "ANY, ALL, IS, WITHIN, INSIDE, array positions and arithmetic need the default engine"
@@ -83,20 +82,26 @@ class Matcher(Protocol):
 
 
 class Entry(NamedTuple):
-    """An entry of `registry.MATCHERS`.
+    """An entry of `matchers.MATCHERS`.
 
     Attributes
     ----------
     make : callable
-        ``make(schema)``.
+        ``make(schema, **parameters)``.
     paper : str
     about : str
         One line.
+    parameters : tuple of str
+        The names of those that the paper leaves to the user.
+    check_size : callable, optional
+        Takes all subscriptions as `conjunctions.Conjunctions`, and raises `CallerError` if they are too many.
     """
 
-    make: Callable[[Schema], Matcher]
+    make: Callable[..., Matcher]
     paper: str
     about: str
+    parameters: tuple[str, ...] = ()
+    check_size: Callable[[Any], object] | None = None
 
 
 def refuse_expression(name: str, handle: int, reason: str) -> NoReturn:

@@ -57,7 +57,9 @@ class Naive:
             (event, handle)
             for event in range(batch.event_count)
             if event not in batch.refused
-            for handle in holding(self._tests, batch, event)
+            for values in [event_values(batch, event)]
+            for handle, test in self._tests.items()
+            if test(values)
         ]
         columns = np.array(pairs, np.int64).reshape(-1, 2)
         return by_event(columns[:, 0], columns[:, 1], batch.event_count)
@@ -65,9 +67,3 @@ class Naive:
     def memory_bytes(self) -> int:
         """Return 0: there are no arrays."""
         return 0
-
-
-def holding(tests: dict[int, Test], batch: RawBatch, event: int) -> list[int]:
-    """Return the handles of those expressions that hold for an event."""
-    values = event_values(batch, event)
-    return [handle for handle, test in tests.items() if test(values)]

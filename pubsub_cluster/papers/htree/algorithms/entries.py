@@ -8,7 +8,12 @@ from pubsub_cluster.papers.htree.algorithms.simple import Simple
 from pubsub_cluster.papers.htree.algorithms.tama import Tama
 
 ENTRIES: dict[str, Entry] = {
-    "h-tree": Entry(HTree, "HTREE", "ranges in a hash table over overlapping cells of several attributes"),
+    "h-tree": Entry(
+        HTree,
+        "HTREE",
+        "ranges in a hash table over overlapping cells of several attributes",
+        ("cells", "levels"),
+    ),
     "tama": Entry(Tama, "HTREE", "pieces of ranges on 13 levels, counted; candidates are verified"),
     "simple": Entry(Simple, "HTREE", "every subscription, to the first range that does not hold"),
 }

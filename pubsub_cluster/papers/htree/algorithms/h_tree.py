@@ -19,6 +19,7 @@ reads, with indexed ranges last because a candidate probably satisfies them. Sup
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -27,7 +28,7 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.papers.common.matching.lists import Lists
 from pubsub_cluster.papers.htree.algorithms import h_tree_kernels as kernels
-from pubsub_cluster.papers.htree.algorithms.plan import TreePlan, chosen_plan, index_of
+from pubsub_cluster.papers.htree.algorithms.plan import Axis, TreePlan, chosen_plan, index_of
 from pubsub_cluster.papers.htree.algorithms.range_core import RangeCore
 from pubsub_cluster.papers.htree.algorithms.range_matcher import RangeMatcher
 from pubsub_cluster.papers.htree.algorithms.ranges import Ranges, Store
@@ -40,6 +41,8 @@ class HTreeCore(RangeCore):
     ----------
     plan : Plan, optional
         Default: chosen at each build.
+    cells, levels : int, optional
+        As for `chosen_plan`.
 
     Attributes
     ----------
@@ -51,8 +54,11 @@ class HTreeCore(RangeCore):
         Whether some row is in several buckets, so that a search must skip repeats.
     """
 
-    def __init__(self, plan: TreePlan | None = None) -> None:
+    def __init__(
+        self, plan: TreePlan | None = None, cells: int | None = None, levels: int | None = None
+    ) -> None:
         super().__init__()
+        self._shape = cells, levels
         self._given = plan.checked() if plan else None
         self.seen = np.zeros((0, 2), np.int64)
         self.compared = 0
@@ -76,7 +82,7 @@ class HTreeCore(RangeCore):
         self._distinct = np.zeros(0, np.uint8), np.zeros(0, np.int32)
 
     def _build(self, ranges: Ranges) -> I8:
-        self._plan(self._given or chosen_plan(ranges))
+        self._plan(self._given or chosen_plan(ranges, *self._shape))
         bucket = np.empty(ranges.rows, np.int64)
         kernels.first_buckets(ranges[:], self.index[:], self._cells, bucket)
         order = np.argsort(bucket.astype(np.int32), kind="stable")
@@ -137,5 +143,8 @@ class HTreeCore(RangeCore):
 class HTree(RangeMatcher):
     """H-Tree as an `interface.Matcher`."""
 
-    def __init__(self, schema: Schema = EMPTY_SCHEMA) -> None:
-        super().__init__("h-tree", HTreeCore, schema)
+    def __init__(
+        self, schema: Schema = EMPTY_SCHEMA, cells: int | None = None, levels: int | None = None
+    ) -> None:
+        TreePlan((Axis(0),) * min(levels or 0, 64), 6 if cells is None else cells).checked()
+        super().__init__("h-tree", partial(HTreeCore, None, cells, levels), schema)

@@ -121,10 +121,11 @@ def empirical_axis(attribute: int, lo: F8, hi: F8) -> Axis:
     return Axis(attribute, float(ends[0]), float(ends[-1]), ends[at])
 
 
-def chosen_plan(ranges: Ranges) -> TreePlan:
-    """Return a plan for any subscriptions: the best attributes by a sample, and no more buckets than rows."""
-    cells = round(best_cells(LEVELS_MAX, *CELLS_RANGE))
-    levels = min(LEVELS_MAX, int(math.log(max(1, ranges.rows), cells)))
+def chosen_plan(ranges: Ranges, cells: int | None = None, levels: int | None = None) -> TreePlan:
+    """Return a plan with the best attributes by a sample: up to `levels`, or as many buckets as rows."""
+    cells = cells or round(best_cells(LEVELS_MAX, *CELLS_RANGE))
+    if levels is None:
+        levels = min(LEVELS_MAX, int(math.log(max(1, ranges.rows), cells)))
     if levels == 0 or not len(ranges.attribute):
         return TreePlan((), cells)
     attributes = int(ranges.attribute.max()) + 1

@@ -30,7 +30,7 @@ class RangeMatcher(RowMatcher):
     def __init__(self, name: str, make_core: Callable[[], RangeCore], schema: Schema = EMPTY_SCHEMA) -> None:
         super().__init__(name, NO_VALUE, schema)
         self._make_core = make_core
-        self._take({})
+        self._build({})
 
     def supports(self, expression: Expression) -> str | None:
         """See `interface.Matcher`."""
@@ -39,9 +39,6 @@ class RangeMatcher(RowMatcher):
     def memory_bytes(self) -> int:
         """See `interface.Matcher`."""
         return self.core.bytes + int(self._owner.nbytes)
-
-    def _build(self, expressions: Mapping[int, Expression]) -> None:
-        self._take(expressions)
 
     def _insert(self, handle: int, expression: Expression) -> None:
         ranges, owner = self._columns({handle: expression})
@@ -58,7 +55,7 @@ class RangeMatcher(RowMatcher):
         event, row = self.core.match(values).pairs()
         return event, self._owner[row]
 
-    def _take(self, expressions: Mapping[int, Expression]) -> None:
+    def _build(self, expressions: Mapping[int, Expression]) -> None:
         ranges, owner = self._columns(expressions)
         self.core = self._make_core()
         self._fill(ranges, owner)

@@ -9,7 +9,7 @@ from pubsub_cluster.papers.common.matching.interface import Entry
 from pubsub_cluster.papers.lesub.algorithms.aguilera import Aguilera
 from pubsub_cluster.papers.lesub.algorithms.equality_preferred import EqualityPreferred
 from pubsub_cluster.papers.lesub.algorithms.fair_predicate import FairPredicate
-from pubsub_cluster.papers.lesub.algorithms.gough import Gough
+from pubsub_cluster.papers.lesub.algorithms.gough import Gough, grow
 from pubsub_cluster.papers.lesub.algorithms.hanson import Hanson
 from pubsub_cluster.papers.lesub.algorithms.neon import Neon
 from pubsub_cluster.papers.lesub.algorithms.quarantining import Quarantining
@@ -23,7 +23,7 @@ _CORES: dict[str, tuple[type[Core], str]] = {
     "aguilera": (Aguilera, "a tree of tests with don't-care edges"),
 }
 ENTRIES: dict[str, Entry] = {
-    name: Entry(partial(ConjunctionMatcher, name, core), "LESUB", about)
+    name: Entry(partial(ConjunctionMatcher, name, core), "LESUB", about, (), grow if core is Gough else None)
     for name, (core, about) in _CORES.items()
 } | {
     "neon": Entry(

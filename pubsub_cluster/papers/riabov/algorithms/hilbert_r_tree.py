@@ -17,6 +17,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.papers.riabov.algorithms.packed_tree import Tree, bounded, make_tree
 from pubsub_cluster.papers.riabov.algorithms.spatial import BoxMatcher
@@ -113,4 +114,6 @@ class HilbertRTree(BoxMatcher):
     """A Hilbert-packed R-tree with fan-out `branch` (the paper's M) as an `interface.Matcher`."""
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA, branch: int = BRANCH) -> None:
+        if branch < 2:
+            raise CallerError("invalid R-tree parameters", seen=f"M = {branch}", limit="M >= 2")
         super().__init__("hilbert-r-tree", partial(pack, branch=branch), schema)

@@ -8,13 +8,14 @@ and every change runs one until they are done.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.papers.common.matching.conjunctions import ConjunctionMatcher
+from pubsub_cluster.papers.rr4089.algorithms.learning import LearningMatcher
 from pubsub_cluster.papers.rr4089.algorithms.maintained import MatcherSums, attributes_of
 from pubsub_cluster.papers.rr4089.algorithms.paced import PacedMaintenance
 from pubsub_cluster.papers.rr4089.algorithms.propagation import PREFETCHED
@@ -144,6 +145,6 @@ class Dynamic(Clustered):
             self.maintenance.count_changes(numbers.astype(np.int64), sign)
 
 
-def matcher(schema: Schema = EMPTY_SCHEMA) -> ConjunctionMatcher:
-    """Return the matcher."""
-    return ConjunctionMatcher("dynamic", Dynamic, schema)
+def matcher(schema: Schema = EMPTY_SCHEMA, **given: float) -> LearningMatcher:
+    """Return the matcher. With one of the `Thresholds` given, the others have their defaults."""
+    return LearningMatcher("dynamic", partial(Dynamic, Thresholds(**given) if given else None), schema, True)

@@ -12,6 +12,13 @@ ENTRIES: dict[str, Entry] = {
     "propagation-prefetch": Entry(
         propagation.matcher_with_prefetch, PAPER, "the same, asking ahead for cache lines of clusters"
     ),
-    "static": Entry(static.matcher, PAPER, "clusters behind tables that a cost model chooses"),
-    "dynamic": Entry(dynamic.matcher, PAPER, "clusters behind tables that come and go with subscriptions"),
+    "static": Entry(
+        static.matcher, PAPER, "clusters behind tables that a cost model chooses", ("space_max",)
+    ),
+    "dynamic": Entry(
+        dynamic.matcher,
+        PAPER,
+        "clusters behind tables that follow the subscriptions and events",
+        dynamic.Thresholds._fields,
+    ),
 }

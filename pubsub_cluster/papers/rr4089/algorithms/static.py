@@ -9,6 +9,7 @@ that move. A candidate's number of accesses is estimated, and it has at most fou
 from __future__ import annotations
 
 import math
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
@@ -16,11 +17,11 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.papers.common.matching.conjunctions import ConjunctionMatcher
 from pubsub_cluster.papers.common.matching.predicate_kernels import EQ
 from pubsub_cluster.papers.rr4089.algorithms.cluster_kernels import ACCESS
 from pubsub_cluster.papers.rr4089.algorithms.clusters import Clusters
 from pubsub_cluster.papers.rr4089.algorithms.cost import COSTS, Costs
+from pubsub_cluster.papers.rr4089.algorithms.learning import LearningMatcher
 from pubsub_cluster.papers.rr4089.algorithms.propagation import PREFETCHED
 from pubsub_cluster.papers.rr4089.algorithms.schema_kernels import GAIN, MOVERS, SAVED
 from pubsub_cluster.papers.rr4089.algorithms.schemas import Schemas
@@ -116,6 +117,6 @@ class _Search(Selection[tuple[int, ...], _Table]):
         self._sums = dict(zip(masks.tolist(), sums.tolist(), strict=True))
 
 
-def matcher(schema: Schema = EMPTY_SCHEMA) -> ConjunctionMatcher:
+def matcher(schema: Schema = EMPTY_SCHEMA, space_max: float = math.inf) -> LearningMatcher:
     """Return the matcher."""
-    return ConjunctionMatcher("static", Static, schema)
+    return LearningMatcher("static", partial(Static, space_max=space_max), schema, False)

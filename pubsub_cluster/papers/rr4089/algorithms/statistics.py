@@ -66,7 +66,8 @@ class Statistics:
         nu[:bound] = expected
         if self.sample is not None:
             hits = np.zeros(bound, np.int64)
-            for row in self.sample:
+            missing = max(int(attribute.max(initial=0)) + 1 - self.sample.shape[1], 0)  # named since
+            for row in np.pad(self.sample, ((0, 0), (0, missing)), constant_values=np.nan):
                 hits[predicates.satisfied(row)] += 1
             # Unseen is rare, not impossible.
             nu[:bound] = (hits + expected) / (len(self.sample) + 1)

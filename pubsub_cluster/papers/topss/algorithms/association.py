@@ -136,7 +136,8 @@ class Matrix(Association):
     def _bytes_of(self, rows: int, room: int) -> int:
         return rows * room // self._per_cell * np.dtype(self._dtype).itemsize
 
-    def _new(self, rows: int, room: int) -> Any:
+    def check_size(self, rows: int, room: int) -> None:
+        """Raise `CallerError` unless there may be so many predicates and columns."""
         if self._bytes_of(rows, room) > BYTES_MAX:
             raise CallerError(
                 "the association matrix would be too large",
@@ -144,6 +145,9 @@ class Matrix(Association):
                 limit=BYTES_MAX,
                 remedy="Choose lists, which grow with the predicates of each subscription only.",
             )
+
+    def _new(self, rows: int, room: int) -> Any:
+        self.check_size(rows, room)
         return np.zeros((rows, room // self._per_cell), self._dtype)
 
 

@@ -18,10 +18,15 @@ from pubsub_cluster.base.arrays import F8, I4, I8, U1
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.papers.common.matching.conjunctions import ConjunctionMatcher, Conjunctions
-from pubsub_cluster.papers.topss.algorithms.association import Association
+from pubsub_cluster.papers.topss.algorithms.association import Association, Matrix, padded
 from pubsub_cluster.papers.topss.algorithms.counting_kernels import write_sizes
 from pubsub_cluster.papers.topss.algorithms.predicate_book import Predicates
-from pubsub_cluster.papers.topss.algorithms.predicate_table import PredicateTable, unsupported_reason
+from pubsub_cluster.papers.topss.algorithms.predicate_table import (
+    PredicateTable,
+    checked_sizes,
+    shapes_of,
+    unsupported_reason,
+)
 from pubsub_cluster.papers.topss.algorithms.recycled import SubscriptionIds
 
 PREDICATES_MAX = 255
@@ -130,3 +135,14 @@ def counting_matcher(
         return reason or (unsupported_reason(conjunctions) if make_predicates is PredicateTable else None)
 
     return ConjunctionMatcher(name, lambda: Counting(make_predicates(), make_association()), schema, refuses)
+
+
+def check_size(predicates: type[Predicates], association: type[Association], catalogue: Conjunctions) -> None:
+    """Raise `CallerError` as a build would, without making its tables."""
+    if predicates is PredicateTable:
+        checked_sizes(shapes_of(catalogue))
+    if isinstance(matrix := association(), Matrix):
+        triples = np.stack((catalogue.attribute, catalogue.comparison, catalogue.constant))
+        triples = triples[:, np.lexsort(triples)]
+        count = 1 + np.count_nonzero((triples[:, 1:] != triples[:, :-1]).any(axis=0))
+        matrix.check_size(int(count), padded(len(catalogue.owner)))

@@ -7,17 +7,26 @@ from functools import partial
 
 from pubsub_cluster.papers.common.matching.conjunctions import ConjunctionMatcher
 from pubsub_cluster.papers.common.matching.interface import Entry
+from pubsub_cluster.papers.topss.algorithms.association import Association
 from pubsub_cluster.papers.topss.algorithms.bit_matrix import BitMatrix
 from pubsub_cluster.papers.topss.algorithms.byte_matrix import ByteMatrix
-from pubsub_cluster.papers.topss.algorithms.counting import counting_matcher
+from pubsub_cluster.papers.topss.algorithms.counting import check_size, counting_matcher
 from pubsub_cluster.papers.topss.algorithms.growable_lists import GrowableLists
 from pubsub_cluster.papers.topss.algorithms.ordered_lists import OrderedLists
+from pubsub_cluster.papers.topss.algorithms.predicate_book import Predicates
 from pubsub_cluster.papers.topss.algorithms.predicate_table import PredicateTable
 from pubsub_cluster.papers.topss.algorithms.sql import Grouping, Sequential
 from pubsub_cluster.papers.topss.algorithms.sql_databases import Database, DuckDb, Sqlite
 
-ASSOCIATIONS = {"byte-matrix": ByteMatrix, "bit-matrix": BitMatrix, "list": GrowableLists}
-PREDICATES = {"": (PredicateTable, "tables"), "-ordered": (OrderedLists, "ordered lists")}
+ASSOCIATIONS: dict[str, type[Association]] = {
+    "byte-matrix": ByteMatrix,
+    "bit-matrix": BitMatrix,
+    "list": GrowableLists,
+}
+PREDICATES: dict[str, tuple[type[Predicates], str]] = {
+    "": (PredicateTable, "tables"),
+    "-ordered": (OrderedLists, "ordered lists"),
+}
 
 QUERIES = {"sequential": (Sequential, "sequential search"), "grouping": (Grouping, "predicate grouping")}
 DATABASES: dict[str, tuple[Callable[[], Database], str]] = {
@@ -31,6 +40,7 @@ ENTRIES: dict[str, Entry] = {
             partial(counting_matcher, f"{name}{suffix}", predicates, association),
             "TOPSS",
             f"{about} of predicates, counting over a {name}",
+            check_size=None if suffix and name == "list" else partial(check_size, predicates, association),
         )
         for suffix, (predicates, about) in PREDICATES.items()
         for name, association in ASSOCIATIONS.items()

@@ -118,20 +118,10 @@ class PredicateTable(Predicates):
 
     def _lay_out(self, shapes: I8) -> None:
         """Make empty tables from each attribute's least constant, greatest constant and slice count."""
-        low, high, slices = shapes
-        width = np.maximum(high - low + 1, 0)
-        sizes = slices * width
-        bytes_wanted = self.cell_bytes * int(sizes.sum())
-        if bytes_wanted > BYTES_MAX:
-            raise CallerError(
-                "the predicate tables would be too large",
-                seen=f"{bytes_wanted:,} bytes",
-                limit=BYTES_MAX,
-                remedy="Choose ordered lists, whose size does not depend on how wide domains are.",
-            )
+        (low, _, slices), (width, sizes) = shapes, checked_sizes(shapes)
         self._shapes = shapes
         self._directory: I8 = np.array((sizes.cumsum() - sizes, low, width, slices)).T.copy()
-        self._cells: I4 = np.full(bytes_wanted // self.cell_bytes, EMPTY, np.int32)
+        self._cells: I4 = np.full(int(sizes.sum()), EMPTY, np.int32)
 
     def _put_back(self) -> None:
         """Write the numbers of all live predicates into new tables."""
@@ -139,6 +129,27 @@ class PredicateTable(Predicates):
         first, low, width, _ = self._directory[self.book.attribute[live]].T
         place = self.book.constant[live].astype(np.int64) - low
         self._cells[first + np.array(SLICES)[self.book.comparison[live]] * width + place] = live
+
+
+def checked_sizes(shapes: I8) -> tuple[I8, I8]:
+    """Return the width and the cells of each attribute's table; raises `CallerError` if they are too many."""
+    low, high, slices = shapes
+    width = np.maximum(high - low + 1, 0)
+    sizes = slices * width
+    bytes_wanted = np.dtype(np.int32).itemsize * int(sizes.sum())
+    if bytes_wanted > BYTES_MAX:
+        raise CallerError(
+            "the predicate tables would be too large",
+            seen=f"{bytes_wanted:,} bytes",
+            limit=BYTES_MAX,
+            remedy="Choose ordered lists, whose size does not depend on how wide domains are.",
+        )
+    return width, sizes
+
+
+def shapes_of(catalogue: Conjunctions) -> I8:
+    """Return the shapes of the smallest tables for some predicates."""
+    return _widened(_padded(np.zeros((3, 0), np.int64), catalogue), catalogue)
 
 
 def _padded(shapes: I8, more: Conjunctions) -> I8:
