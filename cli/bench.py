@@ -44,7 +44,8 @@ def bench(
 
     Subscriptions and events are generated from the seed. The match count is checked in every timed pass,
     and by brute force on the first events. Baselines are interleaved with the kernel in one process, so
-    their ratios to it are more reliable than the absolute times.
+    their ratios to it are more reliable than the absolute times. On a paper's workload, they include that
+    paper's best algorithm.
 
     \b
     Example:
@@ -60,7 +61,7 @@ def bench(
         raise click.BadParameter(f"there is no workload {workload!r}; see `pubsub-cluster bench --list`")
     require_linux("a benchmark")
 
-    from pubsub_cluster.papers.bench.rivals import BASELINES
+    from pubsub_cluster.papers.bench.rivals import BASELINES, GENERAL, best_for
     from pubsub_cluster.papers.bench.workload_report import ClusterShape, Settings, run_workload
 
     unknown = set(rivals) - set(BASELINES) - {"none"}
@@ -68,7 +69,9 @@ def bench(
         raise click.BadParameter(
             f"there is no baseline {', '.join(sorted(unknown))}; choose from {', '.join(BASELINES)}"
         )
-    chosen = tuple(rival for rival in rivals if rival != "none") if rivals else tuple(BASELINES)
+    chosen = (
+        tuple(rival for rival in rivals if rival != "none") if rivals else (*best_for(workload), *GENERAL)
+    )
     shape = ClusterShape(shards, replicas) if with_cluster else None
     settings = Settings(subscriptions, events, seed, passes, chosen, shape)
     report = run_workload(workload, settings, note)

@@ -11,11 +11,10 @@ from __future__ import annotations
 import json
 import sys
 
-from pubsub_cluster.papers.bench.engines.rr4089 import TwoPhaseBaseline
+from pubsub_cluster.papers.bench.engines.papers import PaperBaseline
 from pubsub_cluster.papers.bench.workload_report import FROZEN, SAMPLE_EVENTS, SAMPLE_FIRST, frozen_key
 from pubsub_cluster.papers.bench.workloads import WORKLOADS
 from pubsub_cluster.papers.common.measuring import checksums
-from pubsub_cluster.papers.rr4089.algorithms.propagation import PREFETCHED, Propagation
 
 CHECKED = 20
 SEED = 1
@@ -26,7 +25,7 @@ def freeze(name: str, subscriptions: int, event_count: int) -> int:
     workload = WORKLOADS[name].make(subscriptions=subscriptions, seed=SEED)
     rules, events = workload.rules(), workload.events(event_count)
     sample = workload.events(SAMPLE_EVENTS, first=SAMPLE_FIRST)
-    sums = TwoPhaseBaseline(Propagation(PREFETCHED), rules, sample).match(events)
+    sums = PaperBaseline("propagation-prefetch", rules, sample).match(events)
     checksums.confirm(sums, rules, events, CHECKED)
     counts = checksums.match_counts(sums)
     known = json.loads(FROZEN.read_text()) if FROZEN.exists() else {}

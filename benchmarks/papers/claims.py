@@ -35,6 +35,8 @@ FIELDS = (
     "ours",
     "why",
     "caveat",
+    "correction",
+    "corrected",
     "date",
     "commit",
     "cpu",
@@ -62,7 +64,7 @@ def keep(lines: Sequence[dict[str, str]]) -> None:
     everything = [line for line in read("claims") if line["claim"] not in claims] + list(lines)
     for line in everything:
         claim = FIGURES[line["experiment"]].claims[line["claim"]]
-        line.update(claim.columns(), caveat=claim.caveat)
+        line.update(claim.columns())
     with (RESULTS / "claims.csv").open("w", newline="") as file:
         writer = csv.DictWriter(file, FIELDS, restval="", extrasaction="ignore")
         writer.writeheader()

@@ -24,6 +24,7 @@ FIGURES: dict[str, Experiment] = {
 
 def reproduce(name: str, scale: Scale, folder: Path, note: Note) -> tuple[list[Verdict], tuple[Path, ...]]:
     """Run an experiment and write its files; return its verdicts and their paths."""
+    folder.mkdir(parents=True, exist_ok=True)  # first, so that no measurement is lost
     experiment = FIGURES[name]
     outcome = experiment.run(scale, note)
     lines = [dict(line) for line in outcome.lines]

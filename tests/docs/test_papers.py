@@ -6,11 +6,13 @@ import csv
 import re
 
 import pytest
+from click.testing import CliRunner
 
 pytest.importorskip("networkx", reason="needs the extra `reproduce`")
 pytest.importorskip("matplotlib", reason="needs the extra `reproduce`")
 
 from benchmarks.reports.paper_figures import PAPERS, VERDICTS
+from pubsub_cluster.cli.reproduce import SMALL_SCALE_S, reproduce
 from pubsub_cluster.papers.common.experiments.mechanisms import check_mechanisms
 from pubsub_cluster.papers.common.experiments.noise import reviewed
 from pubsub_cluster.papers.common.experiments.outcome import Verdict, read_lines
@@ -38,14 +40,45 @@ def test_recorded_verdicts_refer_to_existing_claims_and_experiments() -> None:
         assert row["ours"] and (row["verdict"] == "holds" or row["why"])
         assert row["verdict"] != "fails" or row["why"].startswith(("Measured: ", "Conjecture: "))
         claim = FIGURES[row["experiment"]].claims[row["claim"]]
-        assert claim.columns().items() <= row.items() and claim.caveat == row["caveat"]
+        assert claim.columns().items() <= row.items() and bool(claim.correction) == bool(row["corrected"])
 
 
 def test_each_failing_claim_has_one_cause():
     page = (ROOT / "docs/papers.md").read_text()
-    cells = re.findall(r"^\| (?:the paper|the hardware|our implementation) \| (.*?) \|", page, re.M)
-    failing = [row["claim"] for row in read("claims") if row["verdict"] == "fails"]
+    cells = re.findall(
+        r"^\| (?:the paper|the hardware|our method|our implementation) \| (.*?) \|", page, re.M
+    )
+    failing = [row["claim"] for row in read("claims") if row["verdict"] == "fails" and not row["correction"]]
     assert sorted(", ".join(cells).split(", ")) == sorted(failing)
+
+
+def test_a_claim_that_needs_a_correction_does_not_hold_as_stated():
+    corrected = {
+        row["claim"]: (row["verdict"], row["corrected"]) for row in read("claims") if row["correction"]
+    }
+    assert set(corrected.values()) == {("fails", "holds"), ("not decided", "holds")}
+    assert corrected.keys() >= {
+        "HTREE-07",
+        "HTREE-38",
+        "RIABOV-04",
+        "RIABOV-23",
+        "TOPSS-07",
+        "TOPSS-14",
+        "TOPSS-18",
+    }
+
+
+def test_reproduce_states_each_claim_and_checks_its_folder_first(tmp_path, monkeypatch):
+    done = CliRunner().invoke(reproduce, ["riabov-4", "--out", str(tmp_path)])
+    assert PAPERS["RIABOV"]["RIABOV-27"].says in " ".join(done.stdout.split()) and "In all: " in done.stdout
+    assert not re.search(r"\b[ECRSN]:", done.stdout)
+    monkeypatch.setitem(FIGURES, "riabov-4", FIGURES["riabov-4"]._replace(run=None))
+    done = CliRunner().invoke(reproduce, ["riabov-4", "--out", str(tmp_path / "riabov-4.csv" / "more")])
+    assert isinstance(done.exception, NotADirectoryError)
+
+
+def test_each_experiment_has_a_duration():
+    assert SMALL_SCALE_S.keys() == FIGURES.keys()
 
 
 @pytest.mark.long

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from benchmarks.changes import builds
 from benchmarks.matching import retained
 from benchmarks.matching.suite import ITEMS, TARGETS, figures_of
+from benchmarks.papers import best_algorithms
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.language.reference.naive import NaiveMatcher
@@ -33,7 +34,20 @@ from pubsub_cluster.papers.rr4089.drift_workloads import DRIFTS
 from pubsub_cluster.tuner.builder import build_layout
 
 SMALL = {"many-clauses": 3, "all-match": 50}
-NAMES = ("W0", "W1", "W2", "HT-n", "ADS", "SERVICE", "giant-cluster", "wide")
+NAMES = (
+    "W0",
+    "W1",
+    "W2",
+    "HT-n",
+    "HT-zipf",
+    "T4",
+    "LESUB",
+    "STOCK",
+    "ADS",
+    "SERVICE",
+    "giant-cluster",
+    "wide",
+)
 
 
 def small(name: str, subscriptions: int = 400) -> tuple[Any, Rules, Events]:
@@ -83,7 +97,9 @@ def test_events_can_be_drawn_in_slices(name: str) -> None:
     assert int(np.diff(rules.start).min()) > 0
 
 
-@pytest.mark.parametrize("name", ["W1", "HT-n", "STOCK", "ADS", "SERVICE", "all-match", "many-clauses"])
+@pytest.mark.parametrize(
+    "name", ["W1", "HT-n", "T4", "LESUB", "STOCK", "ADS", "SERVICE", "all-match", "many-clauses"]
+)
 def test_brute_force_agrees_with_the_naive_matcher(name: str) -> None:
     _, rules, events = small(name, 60)
     matcher = NaiveMatcher()
@@ -110,8 +126,14 @@ def test_baselines_agree_with_brute_force(name: str) -> None:
         try:
             run = rivals.make_baseline(rival, part, workload.events(64, first=1_000), events)
         except UnsupportedWorkload:
+            assert rival not in rivals.best_for(name)
             continue
         checksums.confirm(run.run()(), part, events, run.event_count)
+
+
+@pytest.mark.parametrize("name", ["T4", "STOCK", "LESUB"])
+def test_the_engine_and_the_best_algorithm_agree_on_rules_as_text(name):
+    assert len(best_algorithms.measure(name, 300, 1).figures()) == 7
 
 
 def test_single_value_range_and_equal_equality_are_both_indexed() -> None:

@@ -7,17 +7,16 @@ product is reloaded with that subset so that ratios compare equal work.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from pubsub_cluster.papers.bench.engines.libraries import DuckDb, Mokaccino, RuleEngine
+from pubsub_cluster.papers.bench.engines.papers import PaperBaseline
 from pubsub_cluster.papers.bench.engines.predicates import UnsupportedWorkload
-from pubsub_cluster.papers.bench.engines.rr4089 import TwoPhaseBaseline
 from pubsub_cluster.papers.bench.engines.scan import Scan
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
 from pubsub_cluster.papers.common.measuring.passes import Answer
 from pubsub_cluster.papers.common.workloads.rules import Events, Rules
-from pubsub_cluster.papers.rr4089.algorithms.counting import Counting
-from pubsub_cluster.papers.rr4089.algorithms.propagation import PREFETCHED, Propagation
 
 PASS_SECONDS = 0.5
 PASS_EVENTS_MAX = 1_000
@@ -31,17 +30,22 @@ class Baseline(NamedTuple):
 
 
 ALL = 1 << 31
+BEST = {"dynamic": "W", "list": "T4", "s-tree": "STOCK", "h-tree": "HT-", "quarantining": "LESUB"}
+"""Each paper's best algorithm, and how the names of that paper's workloads begin."""
 BASELINES: dict[str, Baseline] = {
     "scan": Baseline(lambda rules, _: Scan(rules), ALL),
-    "counting": Baseline(lambda rules, sample: TwoPhaseBaseline(Counting(), rules, sample), ALL),
-    "propagation": Baseline(lambda rules, sample: TwoPhaseBaseline(Propagation(), rules, sample), ALL),
-    "propagation+prefetch": Baseline(
-        lambda rules, sample: TwoPhaseBaseline(Propagation(PREFETCHED), rules, sample), ALL
-    ),
+    **{name: Baseline(partial(PaperBaseline, name), ALL) for name in ("counting", "propagation", *BEST)},
+    "propagation+prefetch": Baseline(partial(PaperBaseline, "propagation-prefetch"), ALL),
     "duckdb": Baseline(lambda rules, _: DuckDb(rules), 1_000_000),
     "mokaccino": Baseline(lambda rules, _: Mokaccino(rules), 100_000),
     "rule-engine": Baseline(lambda rules, _: RuleEngine(rules), 1_000),
 }
+GENERAL = tuple(name for name in BASELINES if name not in BEST)
+
+
+def best_for(workload: str) -> tuple[str, ...]:
+    """Return the best algorithm of a workload's paper, if it is from one."""
+    return tuple(name for name, start in BEST.items() if workload.startswith(start))
 
 
 class BaselineRun:

@@ -19,7 +19,7 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.papers.bench.engines.memory_floor import Floor, lines_per_event, work_per_event
 from pubsub_cluster.papers.bench.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.papers.bench.levels import KernelRun, Loaded, PayloadRun, load
-from pubsub_cluster.papers.bench.rivals import BASELINES, BaselineRun, make_baseline
+from pubsub_cluster.papers.bench.rivals import BASELINES, GENERAL, BaselineRun, make_baseline
 from pubsub_cluster.papers.bench.workloads import WORKLOADS, Workload
 from pubsub_cluster.papers.common.measuring import checksums
 from pubsub_cluster.papers.common.measuring.checksums import WrongAnswer
@@ -65,7 +65,7 @@ class Settings:
     events: int | None = None
     seed: int = 1
     passes: int = 5
-    rivals: tuple[str, ...] = tuple(BASELINES)
+    rivals: tuple[str, ...] = GENERAL
     cluster: ClusterShape | None = None
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple, Protocol
 
+from pubsub_cluster.papers.bench import converted
 from pubsub_cluster.papers.common.workloads import adversarial, mixed, service
 from pubsub_cluster.papers.common.workloads.rules import Events, Rules
 from pubsub_cluster.papers.htree import workloads as htree
@@ -60,6 +61,7 @@ class Entry(NamedTuple):
 
 
 _PAPER = "RR-4089"
+_HT_ZIPF = partial(htree.HTree, "HT-zipf", zipf=1.0, resolution=1 << 20)  # so hardly any bounds are equal
 WORKLOADS: dict[str, Entry] = {
     "W0": Entry(
         papers.w0, 1_000_000, 20_000, f"five equalities, two fixed, domain 35 ({_PAPER} fig. 3a, c, d)"
@@ -78,6 +80,9 @@ WORKLOADS: dict[str, Entry] = {
         for domain in (10, 30, 50, 70, 90, 100)
     },
     "HT-n": Entry(htree.ht_n, 1_000_000, 1_000, "20 ranges of width 0.1 on 50 attributes (H-Tree fig. 4)"),
+    "HT-zipf": Entry(_HT_ZIPF, 100_000, 1_000, "HT-n with attributes by Zipf's law (H-Tree fig. 11)"),
+    "T4": Entry(converted.t4, 100_000, 200, "up to five comparisons on ten values (TOPSS W4)"),
+    "LESUB": Entry(converted.lesub, 100_000, 1_000, "about four predicates on ten attributes (LESUB)"),
     "STOCK": Entry(
         stock.stock, 100_000, 1_000, "rectangles over bst, name, quote and volume (Riabov et al. section 5)"
     ),

@@ -22,7 +22,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import F8, I2
 from pubsub_cluster.papers.common.workloads import draw
 from pubsub_cluster.papers.htree.algorithms.ranges import Ranges, equal_sized
-from pubsub_cluster.papers.htree.workloads import PLANTED_EVERY, RESOLUTION, STEP
+from pubsub_cluster.papers.htree.workloads import PLANTED_EVERY, RESOLUTION, STEP, chosen_attributes
 
 NORMAL_MEAN, NORMAL_VARIANCE = 0.5, 0.02
 PARETO_LEAST, PARETO_ALPHA = 0.5, 2.0
@@ -117,11 +117,7 @@ class RangeWorkload:
 
     def _attributes(self, first: int, stop: int) -> Any:
         word = draw.words(self.seed, 1, first, stop - first, self.attributes)
-        if not self.zipf:
-            return draw.distinct(word, self.constrained)
-        # The k smallest of exponential waiting times, whose rates are the weights: without replacement.
-        waiting = -np.log1p(-draw.uniform(word)) * np.arange(1, self.attributes + 1) ** self.zipf
-        return np.sort(np.argpartition(waiting, self.constrained - 1, axis=1)[:, : self.constrained], axis=1)
+        return chosen_attributes(word, self.constrained, self.zipf)
 
     def _sides(self, first: int, stop: int) -> tuple[Any, Any, Any]:
         """Return attributes and ends of the ranges of subscriptions [first, stop)."""

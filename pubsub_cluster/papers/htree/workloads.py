@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.papers.common.workloads import draw
 from pubsub_cluster.papers.common.workloads.rules import Domain, Events, Rules, interval_rules
 
@@ -36,6 +36,10 @@ class HTree:
         k.
     width : float
         w, of a domain of 1.
+    zipf : float
+        The exponent of Zipf's law, by which attributes are chosen; 0: uniformly.
+    resolution : int
+        The values of an attribute.
     """
 
     name: str = "HT-n"
@@ -44,15 +48,17 @@ class HTree:
     attributes: int = 50
     constrained: int = 20
     width: float = 0.1
+    zipf: float = 0.0
+    resolution: int = RESOLUTION
 
     @property
     def domains(self) -> tuple[Domain, ...]:
         """The attributes."""
-        return tuple(Domain(f"a{number}", 1.0 / RESOLUTION) for number in range(self.attributes))
+        return tuple(Domain(f"a{number}", 1.0 / self.resolution) for number in range(self.attributes))
 
     def rules(self) -> Rules:
         """Draw the subscriptions."""
-        size, width = self.constrained, round(self.width * RESOLUTION)
+        size, width = self.constrained, round(self.width * self.resolution)
         attribute = np.empty((self.subscriptions, size), np.int32)
         lo = np.empty((self.subscriptions, size), np.int32)
         for first in range(0, self.subscriptions, STEP):
@@ -64,8 +70,8 @@ class HTree:
 
     def events(self, count: int, first: int = 0) -> Events:
         """Draw events [first, first + count)."""
-        value = draw.below(draw.words(self.seed, 3, first, count, self.attributes), RESOLUTION)
-        width = round(self.width * RESOLUTION)
+        value = draw.below(draw.words(self.seed, 3, first, count, self.attributes), self.resolution)
+        width = round(self.width * self.resolution)
         for event in range(-first % PLANTED_EVERY, count, PLANTED_EVERY):
             row = (first + event) * 7_919 % self.subscriptions
             attribute, lo = self._ranges(row, row + 1)
@@ -75,9 +81,18 @@ class HTree:
     def _ranges(self, first: int, stop: int) -> tuple[I4, I4]:
         """Return attributes and low ends of the ranges of subscriptions [first, stop)."""
         word = draw.words(self.seed, 1, first, stop - first, self.attributes)
-        room = RESOLUTION - round(self.width * RESOLUTION)
+        room = self.resolution - round(self.width * self.resolution)
         lo = draw.below(draw.words(self.seed, 2, first, stop - first, self.constrained), room)
-        return draw.distinct(word, self.constrained), lo
+        return chosen_attributes(word, self.constrained, self.zipf), lo
+
+
+def chosen_attributes(word: U8, count: int, zipf: float) -> I4:
+    """Choose distinct attributes for each row of random words, with a popularity by Zipf's law."""
+    if not zipf:
+        return draw.distinct(word, count)
+    # The k smallest of exponential waiting times, whose rates are the weights: without replacement.
+    waiting = -np.log1p(-draw.uniform(word)) * np.arange(1, word.shape[1] + 1) ** zipf
+    return np.sort(np.argpartition(waiting, count - 1, axis=1)[:, :count], axis=1).astype(np.int32)
 
 
 def ht_n(subscriptions: int = 1_000_000, seed: int = 1) -> HTree:

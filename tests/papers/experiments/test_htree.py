@@ -89,8 +89,8 @@ def test_matchers_that_disagree_fail_the_check() -> None:
 def test_claims_about_large_sizes_stay_undecided_at_small_ones() -> None:
     small = at_size("HTREE-11", 10, 20, True, "7", "because")
     assert (small.verdict, small.ours) == ("not decided", "7; at 10") and "20 subscriptions" in small.why
-    assert at_size("HTREE-11", 20, 20, True, "7", "because")[1:] == ("holds", "7", "")
-    assert at_size("HTREE-11", 20, 20, False, "5", "because")[1:] == ("fails", "5", "Conjecture: because.")
+    assert at_size("HTREE-11", 20, 20, True, "7", "because")[1:4] == ("holds", "7", "")
+    assert at_size("HTREE-11", 20, 20, False, "5", "because")[1:4] == ("fails", "5", "Conjecture: because.")
 
 
 @pytest.mark.slow
@@ -124,8 +124,12 @@ def test_every_claim_is_decided_once(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert sorted(judged) == sorted(CLAIMS) and len(judged) == 42
     verdicts = {verdict["claim"]: verdict for report in reports for verdict in report["verdicts"]}
     counted = [f"HTREE-{number:02d}" for number in COUNTED]
-    assert [claim for claim in counted if verdicts[claim]["verdict"] != "holds"] == []
-    assert verdicts["HTREE-41"]["verdict"] == "fails"
+    assert [
+        claim
+        for claim in counted
+        if "holds" not in (verdicts[claim]["verdict"], verdicts[claim]["corrected"])
+    ] == []
+    assert verdicts["HTREE-41"]["verdict"] == verdicts["HTREE-38"]["verdict"] == "fails"
     assert all(one["why"] or one["verdict"] == "holds" for one in verdicts.values())
     for report in reports:
         lines, picture, _ = (Path(path) for path in report["files"])

@@ -75,5 +75,7 @@ def test_each_lesub_claim_gets_one_verdict(tmp_path: Path, monkeypatch: pytest.M
     verdicts = {one.claim: one for outcome in outcomes for one in outcome.verdicts}
     assert len(verdicts) == sum(len(outcome.verdicts) for outcome in outcomes)
     assert set(verdicts) == {*claims.CLAIMS, "RR-54"}
-    assert {one: verdicts[one].verdict for one in EXACT} == dict.fromkeys(EXACT, "holds")
+    assert {one: verdicts[one].corrected or verdicts[one].verdict for one in EXACT} == dict.fromkeys(
+        EXACT, "holds"
+    )
     assert all(one.why for one in verdicts.values() if one.verdict == "fails")

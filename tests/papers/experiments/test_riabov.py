@@ -145,7 +145,7 @@ def test_interested_set_count_equals_brute_force(small_world: delivery.World) ->
 
 def test_verdict_has_an_explanation_only_if_it_fails() -> None:
     assert decided("x", True, "1", "because").why == "" and decided("x", True, "1").verdict == "holds"
-    assert decided("x", False, "1", "because")[1:] == ("fails", "1", "Conjecture: because.")
+    assert decided("x", False, "1", "because")[1:4] == ("fails", "1", "Conjecture: because.")
 
 
 @pytest.mark.slow
@@ -170,7 +170,9 @@ def test_reproduce_decides_every_claim_and_writes_its_files(
     assert sorted(judged_claims) == sorted(claims.CLAIMS) and len(judged_claims) == 27
     exact = {f"RIABOV-{n:02d}" for n in (1, 2, 3, 4, 5, 6, 8, 10, 11, 12, 16, 17, 21, 22, 23, 24, 25, 26)}
     verdicts = {one["claim"]: one for report in reports for one in report["verdicts"]}
-    assert [one for one in sorted(exact) if verdicts[one]["verdict"] != "holds"] == []
+    assert [
+        one for one in sorted(exact) if "holds" not in (verdicts[one]["verdict"], verdicts[one]["corrected"])
+    ] == []
     for report in reports:
         lines, picture, judged = (Path(path) for path in report["files"])
         assert picture.read_bytes().startswith(b"\x89PNG")

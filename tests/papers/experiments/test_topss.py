@@ -99,7 +99,9 @@ def test_reproduce_decides_every_claim_and_writes_its_files(
     assert sum(len(report["verdicts"]) for report in reports) == len(verdicts) == 34
     assert sorted(verdicts) == sorted(claims.CLAIMS) == [f"TOPSS-{number:02d}" for number in range(1, 35)]
     exact = {f"TOPSS-{n:02d}" for n in (4, 5, 7, 10, 11, 12, 13, 14, 15, 17, 18, 19, 22, 30, 31, 32, 33)}
-    assert [one for one in sorted(exact) if verdicts[one]["verdict"] != "holds"] == []
+    assert [
+        one for one in sorted(exact) if "holds" not in (verdicts[one]["verdict"], verdicts[one]["corrected"])
+    ] == []
     assert all(one["verdict"] == "holds" or one["why"] for one in verdicts.values())
     for report in reports:
         lines, picture, judged = (Path(path) for path in report["files"])
@@ -139,13 +141,13 @@ def test_paper_scale_claims_hold_on_the_papers_figures_and_fail_on_flat_ones(
     phase = {"table": 0.01, "list": 0.02}
     lines = made(matching_verdicts.PAPER_MS, "ms per event")
     judged = {one.claim: one.verdict for one in matching_verdicts.verdicts(lines, phase)}
-    assert [judged[f"TOPSS-{number}"] for number in (23, 24, 25, 34)] == ["holds"] * 4
+    assert [judged[f"TOPSS-{number}"] for number in (23, 24, 34, 25)] == [*["holds"] * 3, "not decided"]
     flat = made(dict.fromkeys(matching_verdicts.PAPER_MS, (1.0,) * 8), "ms per event")
     judged = {one.claim: one.verdict for one in matching_verdicts.verdicts(flat, phase)}
-    assert [judged[f"TOPSS-{number}"] for number in (23, 24, 25)] == ["fails"] * 3
+    assert [judged[f"TOPSS-{number}"] for number in (23, 24)] == ["fails"] * 2
     for times, expected in (
-        (loading.PAPER_MS, ["holds"] * 3),
-        (dict.fromkeys(loading.PAPER_MS, (1.0,) * 8), ["fails"] * 3),
+        (loading.PAPER_MS, ["holds", "holds", "not decided"]),
+        (dict.fromkeys(loading.PAPER_MS, (1.0,) * 8), ["fails", "fails", "not decided"]),
     ):
         lines = made(times, "ms")
         found = [loading._bit_wise(lines), loading._list_based(lines), loading._database(lines)]

@@ -23,19 +23,23 @@ class Claim(NamedTuple):
         Section or figure.
     says : str
     holds_when : str
-        The pass criterion.
+        The pass criterion, after its kind: E exact; C counted, the same on every machine; R a ratio within
+        one run; S the shape of a curve; N nothing to decide. Thresholds are about half of the paper's effect.
     caveat : str
         Limits of the verdict that a reader must know.
+    correction : str
+        What is true instead, if the claim is not. It gets a verdict of its own.
     """
 
     where: str
     says: str
     holds_when: str
     caveat: str = ""
+    correction: str = ""
 
     def columns(self) -> dict[str, str]:
         """Return the claim as columns of a CSV."""
-        return {"where": self.where, "says": self.says, "holds when": self.holds_when}
+        return dict(zip(("where", "says", "holds when", "caveat", "correction"), self, strict=True))
 
 
 class Verdict(NamedTuple):
@@ -51,12 +55,15 @@ class Verdict(NamedTuple):
         Our figures.
     why : str
         Explains any verdict but "holds". Causes are labelled "Measured" or "Conjecture".
+    corrected : str
+        The verdict on `Claim.correction`, if there is one.
     """
 
     claim: str
     verdict: Literal["holds", "fails", "inconclusive", "not decided"]
     ours: str
     why: str = ""
+    corrected: str = ""
 
 
 class Outcome(NamedTuple):
@@ -108,6 +115,20 @@ def decided(claim: str, holds: bool, ours: str, why: str = "", *, measured: str 
     )
 
 
+def with_correction(claim: str, as_stated: bool, as_corrected: bool, ours: str) -> Verdict:
+    """Return the verdicts on a claim and on its correction."""
+    found = decided(claim, as_stated, ours, measured="our figures contradict it")
+    return found._replace(corrected="holds" if as_corrected else "fails")
+
+
+def by_readings(claim: str, holds: Mapping[Any, bool], ours: str, why: str) -> Verdict:
+    """Return the verdict on a claim that can be read in several ways; undecided unless they agree."""
+    if len(set(holds.values())) == 1:
+        return decided(claim, all(holds.values()), ours, why)
+    each = ", and ".join(f"{'holds' if one else 'fails'} with `{name}`" for name, one in holds.items())
+    return Verdict(claim, "not decided", ours, f"The paper leaves the reading open. It {each}.")
+
+
 def read_lines(path: Path) -> Lines:
     """Read a CSV of `write_lines`, restoring numbers and booleans."""
     with path.open(newline="") as file:
@@ -134,20 +155,11 @@ def write_outcome(
     name: str, outcome: Outcome, claims: Mapping[str, Claim], folder: Path
 ) -> tuple[Path, Path, Path]:
     """Write the CSV, the PNG and the verdicts (CSV too) of an experiment; return their paths."""
-    folder.mkdir(parents=True, exist_ok=True)
     paths = folder / f"{name}.csv", folder / f"{name}.png", folder / f"{name}-verdicts.csv"
     write_lines(paths[0], outcome.lines)
     outcome.draw(paths[1])
     verdicts = [
-        {
-            "claim": one.claim,
-            **claims[one.claim].columns(),
-            "verdict": one.verdict,
-            "ours": one.ours,
-            "why": one.why,
-            "caveat": claims[one.claim].caveat,
-        }
-        for one in outcome.verdicts
+        {"claim": one.claim} | claims[one.claim].columns() | one._asdict() for one in outcome.verdicts
     ]
     write_lines(paths[2], verdicts)
     return paths

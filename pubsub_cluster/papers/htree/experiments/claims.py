@@ -1,9 +1,6 @@
 """The claims of HTREE (Qian et al., IEEE TPDS 2015), paraphrased, with pass criteria.
 
-A condition begins with its kind: E exact and untimed; C counted, the same on every machine; R a
-ratio of times or amounts, both sides in one run; S the shape of a curve. Thresholds are ours, about half of
-the paper's effect. F = (1 - r + 2r/c)^l, with r = k/m, is the share of the subscriptions that an H-Tree
-compares.
+F = (1 - r + 2r/c)^l, with r = k/m, is the share of the subscriptions that an H-Tree compares.
 """
 
 from __future__ import annotations
@@ -47,10 +44,9 @@ CLAIMS: dict[str, Claim] = {
     "HTREE-07": Claim(
         "3.5, 4.2",
         "A fraction f = (3/c)^l of the subscriptions remains after filtering",
-        "E: 0.000391 (printed as 0.39 %: erratum, 0.039 %). C: measured share = F within 20 %; f is far "
-        "from it",
-        "Holds only with a corrected formula that counts subscriptions without a constraint on an indexed "
-        "attribute. On the paper's workload, 125 times f remain.",
+        "C: the measured share is within a factor of 2 of f; corrected: within 20 % of F",
+        correction="The share is F = (1 - r + 2r/c)^l with r = k/m, since a subscription without a "
+        "constraint on an indexed attribute passes that level",
     ),
     "HTREE-08": Claim(
         "3.5",
@@ -214,9 +210,8 @@ CLAIMS: dict[str, Claim] = {
     "HTREE-38": Claim(
         "4, (9)",
         "A wide subscription is split into s = ceil(wc)^(lu/(mk)) copies",
-        "C: mean copies. Erratum: u/m of the indexed attributes are wide, so that the exponent is lu/m; as "
-        "printed it is 1.25 instead of 4^8 at m = k = u = 50, l = 8, w = 0.5, c = 8. Pieces per level "
-        "within 20 %",
+        "C: the mean of the copies is within a factor of 2; corrected: pieces per level within 20 %",
+        correction="The exponent is lu/m, since u/m of the indexed attributes are wide",
     ),
     "HTREE-39": Claim(
         "3.2",

@@ -19,6 +19,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     canvas,
     decided,
     save,
+    with_correction,
 )
 from pubsub_cluster.papers.htree.algorithms import h_tree_kernels
 from pubsub_cluster.papers.htree.algorithms.h_tree import HTreeCore
@@ -229,7 +230,7 @@ def copies_of(ranges: Ranges, plan: TreePlan) -> list[int]:
 def _wide() -> Verdict:
     """HTREE-38: the geometric mean of copies, whose exponent is the mean number of wide axes."""
     pieces = 4  # ceil(0.5 * 8)
-    parts, is_held = [], True
+    parts, is_held, is_as_printed = [], True, True
     for attributes, wide in ((50, 20), (50, 50)):
         workload = RangeWorkload(CHECKED_ROWS, attributes, wide, 0.5)
         plan = TreePlan(axes(range(LEVELS)), CELLS, 1 << 30)
@@ -237,13 +238,14 @@ def _wide() -> Verdict:
         exponent = LEVELS * wide / attributes
         mean = math.exp(float(np.mean(np.log(copies))))
         printed = pieces ** (LEVELS * wide / (attributes * wide))
-        is_held &= abs(mean ** (1 / exponent) / pieces - 1) <= 0.2 and mean > 2 * printed
+        is_held &= abs(mean ** (1 / exponent) / pieces - 1) <= 0.2
+        is_as_printed &= 0.5 <= mean / printed <= 2
         parts.append(
             f"m = {attributes}, k = u = {wide}: geometric mean {mean:.0f}, s^(lu/m) = "
             f"{pieces**exponent:.0f}, "
             f"as printed {printed:.2f}"
         )
-    return decided("HTREE-38", is_held, "with the exponent corrected; " + "; ".join(parts), "see the means")
+    return with_correction("HTREE-38", is_as_printed, is_held, "; ".join(parts))
 
 
 def _order(size: int) -> Verdict:

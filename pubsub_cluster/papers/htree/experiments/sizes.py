@@ -15,8 +15,8 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     Scale,
     Verdict,
     canvas,
-    decided,
     save,
+    with_correction,
 )
 from pubsub_cluster.papers.htree.algorithms.h_tree import HTreeCore
 from pubsub_cluster.papers.htree.algorithms.plan import TreePlan
@@ -105,12 +105,12 @@ def sizes_verdicts(lines: list[dict[str, Any]]) -> list[Verdict]:
     )
     ratio = times["Tama"] / times["H-Tree"]
     return [
-        decided(
+        with_correction(
             "HTREE-07",
-            abs(filtration(8, 8) - 0.000391) < 1e-6 and abs(share / expected - 1) <= 0.2,
+            0.5 <= share / filtration(8, 8) <= 2,
+            abs(share / expected - 1) <= 0.2,
             f"f = {filtration(8, 8):.6f}; measured share {share:.4f}, F = {expected:.4f}; that is "
             f"{share / filtration(8, 8):.0f} times f",
-            "ranges do not reach beyond the domain's ends, where an event is in fewer cells",
         ),
         at_size(
             "HTREE-10",

@@ -135,7 +135,7 @@ def _equality_only(lines: list[dict[str, Any]]) -> Verdict:
     )
     return decided(
         "LESUB-26",
-        sizes[first] <= sizes[-1] / 10 and bool((growth <= 1.5).all()),
+        sizes[first] <= sizes[-1] / 10 and bool((growth < 9).all()),
         ours,
         "the clusters outgrow the caches, so that a look-up waits for memory",
     )

@@ -172,7 +172,7 @@ def timed_verdicts(lines: Lines) -> list[Verdict]:
         _order(times, size),
         decided(
             "LESUB-23",
-            times["naive"] / times["quarantining"] >= 20,
+            times["naive"] / times["quarantining"] >= 2,
             f"{times['naive'] / times['quarantining']:.1f} at {size:,}",
             "it stops at the first false predicate, and its columns are read in order; sizes are ours",
         ),

@@ -23,9 +23,11 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     Outcome,
     Scale,
     Verdict,
+    by_readings,
     canvas,
     decided,
     save,
+    with_correction,
 )
 from pubsub_cluster.papers.riabov.experiments.delivery import (
     CELLS,
@@ -164,10 +166,10 @@ def _gain(found: dict[Case, list[Delivery]], means: Means) -> Verdict:
             gain = float(means[case][AT] - means[case][0])
             gains[reading, cells] = gain
             parts.append(f"{reading}, C = {cells}: {gain:+.1f} ({len(found[case])} seeds)")
-    return decided(
+    return by_readings(
         "RIABOV-15",
-        gains["mean", CELLS] >= 5.0,
-        f"decided by mean, C = {CELLS}; " + ", ".join(parts),
+        {reading: gains[reading, CELLS] >= 5.0 for reading in READINGS},
+        f"judged at C = {CELLS}; " + ", ".join(parts),
         "groups that waste little leave little for a threshold to save",
     )
 
@@ -236,7 +238,7 @@ def _times(found: dict[Case, list[Delivery]]) -> Verdict:
         ]
     ours = f"{KEPT_CELLS} cells, 11 and 61 groups; " + "; ".join(parts)
     why = "our pairwise grouping keeps each group's closest partner, which spares most distances"
-    return decided("RIABOV-19", is_held["mean"], ours, why)
+    return by_readings("RIABOV-19", is_held, ours, why)
 
 
 def _spanning_tree(found: dict[Case, list[Delivery]], means: Means) -> Verdict:
@@ -308,7 +310,7 @@ def _recursion() -> Verdict:
         differs += abs(printed - truth) > 1e-9
         closed += abs(float(expected_waste(np.array([p]), reach, size)[0]) - truth) > 1e-9
     ours = f"of 2,000 random groups the corrected one is off in {wrong}, the printed one in {differs}"
-    return decided("RIABOV-23", wrong == 0 and closed == 0 and differs > 0, ours)
+    return with_correction("RIABOV-23", differs == 0, wrong == 0 and closed == 0, ours)
 
 
 def _network(world: World) -> Verdict:

@@ -27,6 +27,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     canvas,
     decided,
     save,
+    with_correction,
 )
 from pubsub_cluster.papers.common.matching.interface import Matches
 from pubsub_cluster.papers.common.matching.naive import Naive
@@ -232,7 +233,7 @@ def _shape_verdicts(holds: dict[str, bool], is_broken: bool) -> list[Verdict]:
     found = [decided(claim, is_held, ours) for claim, is_held in holds.items()]
     at = next(number for number, one in enumerate(found) if one.claim == "RIABOV-04")
     also = "with the bottom-up step an inner node has fewer" if is_broken else "with the bottom-up step too"
-    found[at] = found[at]._replace(ours=f"{ours}; {also}")
+    found[at] = with_correction("RIABOV-04", not is_broken, holds["RIABOV-04"], f"{ours}; {also}")
     return found
 
 

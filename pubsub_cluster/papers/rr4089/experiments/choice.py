@@ -144,12 +144,13 @@ def greedy(size: int) -> list[Verdict]:
             + ", ".join(f"{s:,} / {g**2:,}" for s, g in most_steps),
             "more steps than that",
         ),
-        decided(
+        Verdict(
             "RR-45",
-            is_optimum,
+            "not decided" if is_optimum else "fails",
             f"cost of greedy <= singles, maximal: {'; '.join(shown)}; tiny S: {beside:.3f} of the optimum; "
             "ADS without its sets; schemas of at most four attributes, of the first 62",
-            "one of the costs is lower, or a table more would pay",
+            "Measured: these workloads cannot prove it, and the tuner's tests have a counterexample.",
+            "holds" if is_optimum else "fails",
         ),
     ]
 

@@ -1,9 +1,4 @@
-"""The claims of RR-4089 (Fabret et al., 2000), paraphrased, with pass criteria.
-
-A condition begins with its kind: E exact and untimed; C counted, the same on every machine; R a
-ratio of times or amounts, both sides in one run; S the shape of a curve; N nothing to decide. Thresholds are
-ours, about half of the paper's effect.
-"""
+"""The claims of RR-4089 (Fabret et al., 2000), paraphrased, with pass criteria."""
 
 from __future__ import annotations
 
@@ -253,15 +248,12 @@ ANALYSIS: dict[str, Claim] = {
         "The greedy choice is a local optimum and beats indexing by single or by all equalities",
         "C: on W0, ADS and example 3.1, cost(greedy) <= cost(singles) and cost(maximal), and no further "
         "table lowers it",
-        "Tested on three workloads, and false in general: `tests/tuner/planner/test_greedy.py` has a case "
-        "where indexing by all equalities is cheaper.",
+        correction="That holds on the tested workloads, but not for every set of subscriptions",
     ),
     "RR-46": Claim(
         "3.1.1",
         "A lookup's cost is linear in the key's attributes and independent of the table's size",
-        "R: linear in 1 to 6 attributes with R^2 >= 0.9; sizes of 1 k to 4 M are shown",
-        "Only linearity in the attributes is judged. Lookups in the largest table were several times "
-        "slower than in the smallest.",
+        "R: linear in 1 to 6 attributes with R^2 >= 0.9; at most twice the time for 4 M entries as for 1 k",
     ),
     "RR-47": Claim(
         "3.1.1",

@@ -225,6 +225,7 @@ def verdicts(lines: Lines) -> list[Verdict]:
     rows, share = of("rows")[4] / of("columns")[4], of("columns", SECOND_COLUMN)[4]
     ahead = of("first 3 columns prefetched")[10] / of("all columns prefetched")[10]
     per_attribute, fixed, linear = fit("32 tables, by attributes")
+    by_size = list(of("accesses of a table").values())
     retrieving, (per_check, _, checking) = fit("tables")[2], fit("cluster")
     return [
         decided(
@@ -242,11 +243,11 @@ def verdicts(lines: Lines) -> list[Verdict]:
         decided("RR-43", ahead <= 1.05, f"first 3 / all: {ahead:.2f}", "CPUs now allow more pending reads"),
         decided(
             "RR-46",
-            linear >= 0.9,
+            linear >= 0.9 and by_size[-1] <= 2 * by_size[0],
             f"R^2 = {linear:.3f}: {1e3 * fixed / ATTRIBUTES:.1f} + {1e3 * per_attribute / ATTRIBUTES:.1f} ns "
             "per attribute; by size: "
             + ", ".join(f"{size:,} {took:.2f} µs" for size, took in of("accesses of a table").items()),
-            "hashing an attribute costs little beside the lookup's memory reads",
+            "a lookup mostly waits for memory, and a large table misses the caches",
         ),
         decided(
             "RR-47",

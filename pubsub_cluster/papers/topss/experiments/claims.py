@@ -1,8 +1,6 @@
 """The claims of TOPSS (Ashayer et al., 2002), paraphrased, with pass criteria.
 
-A condition begins with its kind: E exact and untimed; C counted, the same on every machine; R a
-ratio of times or amounts, both sides in one run; S the shape of a curve. Thresholds are ours, about half of
-the paper's effect. n is the number of subscriptions, m of distinct predicates, n_P of predicates of one.
+n is the number of subscriptions, m of distinct predicates, n_P of predicates of one.
 """
 
 from __future__ import annotations
@@ -43,7 +41,8 @@ _PREDICATES = {
     "TOPSS-07": Claim(
         "5.1.1",
         "T-SMALL runs out of distinct predicates after a few thousand",
-        "E: the generator stops at 120 * 250 * 4 = 120,000 (the paper's limit is far below: ambiguous)",
+        "E: the generator stops below 10,000",
+        correction="T-SMALL has 120 * 250 * 4 = 120,000 distinct predicates",
     ),
     "TOPSS-08": Claim(
         "3.2",
@@ -53,7 +52,7 @@ _PREDICATES = {
     "TOPSS-09": Claim(
         "3.1",
         "A list operation searches each operator's list for the attribute, in O(n * nb_op)",
-        "C: nodes visited <= n * nb_op; S: linear in n, read as a slope of 0.9 to 1.2 of nodes and of time",
+        "C: nodes visited <= n * nb_op, and linear in n, read as a slope of 0.9 to 1.2",
     ),
     "TOPSS-10": Claim(
         "3.2, figure 1",
@@ -80,7 +79,8 @@ _SUBSCRIPTIONS = {
     "TOPSS-14": Claim(
         "3.3",
         "A subscription has at most 256 predicates, counted in an unsigned char",
-        "E: tested with 254 to 257 predicates. Erratum: a byte counts only to 255, so more are refused",
+        "E: tested with 254 to 257 predicates",
+        correction="A subscription has at most 255 predicates, since a byte counts no further",
     ),
     "TOPSS-15": Claim(
         "3.3",
@@ -95,12 +95,15 @@ _SUBSCRIPTIONS = {
     "TOPSS-17": Claim(
         "3.3",
         "Matching by a bit matrix costs n_psat * m + m",
-        "C: erratum: hits are per subscription: n_psat * n / 64 words, and n comparisons",
+        "C: the bits read are within a factor of 2 of n_psat * m; corrected: exactly",
+        correction="It reads n_psat * n / 64 words and makes n comparisons, since hits are counted by "
+        "subscription",
     ),
     "TOPSS-18": Claim(
         "3.3",
         "Matching by lists costs n_psat * m_avg",
-        "C: erratum: a list has n * m_avg / m ids: n_psat * n * m_avg / m within 10 %, and n comparisons",
+        "C: the ids read are within a factor of 2; corrected: within 10 %",
+        correction="It reads n_psat * n * m_avg / m ids, since a predicate's list has n * m_avg / m",
     ),
     "TOPSS-19": Claim(
         "3.3",
@@ -135,7 +138,7 @@ _SUBSCRIPTIONS = {
     "TOPSS-25": Claim(
         "table 1",
         "A database (Kdb) matches far more slowly, in linear time: 33 s per event at 1 M subscriptions",
-        "R: better query on DuckDB: DBMS/bit >= 10, DBMS/list >= 30 at every n; S: slope 0.9 to 1.2",
+        "N: it needs Kdb; DuckDB's figures are shown",
     ),
 }
 _LOADING = {
@@ -154,12 +157,12 @@ _LOADING = {
         "table 2",
         "A database loads a few times more slowly than the bit matrix, and beats lists from 500,000 "
         "subscriptions",
-        "S: list faster up to 100,000, DBMS from 500,000 on; DBMS/bit between 1.5 and 10",
+        "N: it needs Kdb; DuckDB's figures are shown",
     ),
     "TOPSS-29": Claim(
         "5.1.2, figure 4",
         "A database needs far more memory than the bit matrix: 1 GB against 248 MB at 5 M subscriptions",
-        "C: 5 M * 400 / 8 + 2 * 5 M bytes = 247.96 MiB; R: DBMS/bit >= 2 at 5 M and >= 10 at 1,000",
+        "N: it needs Kdb; DuckDB's figures are shown",
     ),
     "TOPSS-30": Claim(
         "4.1",

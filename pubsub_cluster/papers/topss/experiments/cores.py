@@ -19,6 +19,7 @@ from pubsub_cluster.papers.topss.algorithms.sql_databases import DuckDb, Sqlite
 from pubsub_cluster.papers.topss.workloads import T4
 
 HAS_DUCKDB = importlib.util.find_spec("duckdb") is not None
+WITHOUT_KDB = "The claim describes Kdb, which we lack."
 WITHOUT_DUCKDB = f"DuckDB is not installed. {install_advice('sql')}"
 STEP = 16
 """The growth step of table 2's lists, in ids: a cache line. The paper says "a constant amount"."""

@@ -36,6 +36,7 @@ from pubsub_cluster.papers.topss.experiments.cores import (
     HAS_DUCKDB,
     STEP,
     WITHOUT_DUCKDB,
+    WITHOUT_KDB,
     counting,
 )
 from pubsub_cluster.papers.topss.experiments.measures import PAPER_SIZES, part
@@ -176,24 +177,8 @@ def _database(lines: list[dict[str, Any]]) -> Verdict:
         return Verdict("TOPSS-28", "not decided", "", WITHOUT_DUCKDB)
     list_, bit, better = of(lines, "list"), of(lines, "bit-matrix"), better_database(lines)
     ratios = {size: better[size] / bit[size] for size in better}
-    before = all(list_[size] < better[size] for size in better if size <= 100_000)
-    after = all(better[size] < list_[size] for size in list_ if size >= 500_000)
     ours = f"DBMS ms {_shown(better)}; list ms {_shown(list_)}; DBMS/bit {_shown(ratios)}"
-    if max(better) < MILLION:
-        return _undecided("TOPSS-28", ours)
-    parts = {
-        "a list is not faster up to 100,000": before,
-        "the database is not faster from 500,000 on": after,
-        "DBMS/bit is not between 1.5 and 10": all(1.5 <= one <= 10 for one in ratios.values()),
-    }
-    why = "; ".join(part for part, is_held in parts.items() if not is_held)
-    return decided(
-        "TOPSS-28",
-        all(parts.values()),
-        ours,
-        "DuckDB has a high cost per statement but loads columns sequentially",
-        measured=why,
-    )
+    return Verdict("TOPSS-28", "not decided", ours, WITHOUT_KDB)
 
 
 def _draw(lines: list[dict[str, Any]], path: Path) -> None:

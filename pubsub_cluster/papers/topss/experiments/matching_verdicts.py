@@ -12,6 +12,7 @@ from pubsub_cluster.papers.topss.experiments.cores import (
     DATABASES,
     HAS_DUCKDB,
     WITHOUT_DUCKDB,
+    WITHOUT_KDB,
 )
 
 PAPER_MS = {
@@ -104,17 +105,7 @@ def _database(lines: list[dict[str, Any]]) -> Verdict:
         f"DBMS ms {_shown(better)}; DBMS/bit {_shown(by_bit)}; DBMS/list {_shown(by_list)}; "
         f"slope {_slope(linear):.2f} from 5,000 on"
     )
-    if max(better) < MILLION:
-        return _undecided("TOPSS-25", ours)
-    parts = {
-        "DBMS/bit is below 10 somewhere": min(by_bit.values()) >= 10,
-        "DBMS/list is below 30 somewhere": min(by_list.values()) >= 30,
-        "the database's time is not linear": 0.9 <= _slope(linear) <= 1.2,
-    }
-    why = "; ".join(part for part, is_held in parts.items() if not is_held)
-    return decided(
-        "TOPSS-25", all(parts.values()), ours, "a fixed cost per query dominates at small sizes", measured=why
-    )
+    return _undecided("TOPSS-25", ours, WITHOUT_KDB)
 
 
 def _rows(lines: list[dict[str, Any]]) -> list[Verdict]:

@@ -29,6 +29,7 @@ from pubsub_cluster.papers.topss.experiments.cores import (
     HAS_DUCKDB,
     STEP,
     WITHOUT_DUCKDB,
+    WITHOUT_KDB,
     counting,
 )
 from pubsub_cluster.papers.topss.experiments.measures import PAPER_SIZES, part
@@ -141,12 +142,7 @@ def _database(lines: list[dict[str, Any]]) -> Verdict:
         f"at {size:,} " + ", ".join(f"{name} {ratio:.2f}" for name, ratio in found.items())
         for size, found in ratios.items()
     )
-    ours += f"; DBMS/bit {shown}"
-    if at < LARGEST:
-        return Verdict("TOPSS-29", "not decided", ours, f"the scale `paper` has {LARGEST:,} subscriptions")
-    holds = bit[at] == formula and min(ratios[at].values()) >= 2 and min(ratios[first].values()) >= 10
-    why = "DuckDB stores the association table more compactly than Kdb did"
-    return decided("TOPSS-29", holds, ours, why)
+    return Verdict("TOPSS-29", "not decided", f"{ours}; DBMS/bit {shown}", WITHOUT_KDB)
 
 
 def _draw(lines: list[dict[str, Any]], path: Path) -> None:

@@ -22,6 +22,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     canvas,
     decided,
     save,
+    with_correction,
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
@@ -133,7 +134,7 @@ def _limit() -> Verdict:
     expected = [[0], [0], None, None]
     holds = seen == [(254 + at, answer) for at, answer in enumerate(expected) for _ in ASSOCIATIONS]
     ours = "254 and 255 predicates are counted, 256 and 257 refused, by all three"
-    return decided("TOPSS-14", holds, ours, "a conjunction is counted wrongly")
+    return with_correction("TOPSS-14", (256, [0]) in seen, holds, ours)
 
 
 def _costs(lines: list[dict[str, Any]]) -> list[Verdict]:
@@ -142,7 +143,7 @@ def _costs(lines: list[dict[str, Any]]) -> list[Verdict]:
         count, satisfied = line["subscriptions"], line["satisfied per event"]
         if line["association"] == "bit-matrix":
             words = -(-count // WORD)
-            bit_is_exact &= line["looked at per event"] == satisfied * words
+            bit_is_exact &= bool(np.isclose(line["looked at per event"], satisfied * words))
         elif line["association"] == "list":
             expected = satisfied * line["associations"] / line["predicates"]
             worst = max(worst, abs(line["looked at per event"] / expected - 1))
@@ -153,13 +154,18 @@ def _costs(lines: list[dict[str, Any]]) -> list[Verdict]:
     shown += "{looked at per event:,.0f} {what}, "
     shown += "{compared per event:,.0f} comparisons an event"
     ours = shown.format(**bit, what=f"words of {WORD}")
+    bits, ids = (one["looked at per event"] / one["satisfied per event"] for one in (bit, list_))
+    by_bits, by_ids = WORD * bits / bit["predicates"], ids * list_["subscriptions"] / list_["associations"]
     return [
-        decided("TOPSS-17", bit_is_exact, ours, "words are not n_psat * n / 64, or comparisons not n"),
-        decided(
+        with_correction(
+            "TOPSS-17", 0.5 <= by_bits <= 2, bit_is_exact, f"{ours}; {by_bits:,.0f} times n_psat * m"
+        ),
+        with_correction(
             "TOPSS-18",
+            0.5 <= by_ids <= 2,
             worst <= TOLERANCE,
-            f"{shown.format(**list_, what='ids')}; from n_psat * n * m_avg / m at most {100 * worst:.1f} %",
-            "satisfied predicates are more popular than others",
+            f"{shown.format(**list_, what='ids')}; {by_ids:,.0f} times n_psat * m_avg; "
+            f"from n_psat * n * m_avg / m at most {100 * worst:.1f} %",
         ),
     ]
 
