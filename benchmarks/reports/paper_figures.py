@@ -53,7 +53,7 @@ def errata() -> str:
         for line in read("claims")
         if line["correction"]
     ]
-    return markdown_table(("claim", "as stated", "correction", "which"), rows)
+    return markdown_table(("claim", "as stated", "correction", "corrected claim"), rows)
 
 
 def best() -> str:

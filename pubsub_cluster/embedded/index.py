@@ -17,7 +17,7 @@ from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.expiry import expired_share, last_expiry_us
 from pubsub_cluster.shm.index.layout import LayoutView, empty_layout
-from pubsub_cluster.system.memory import collection_paused
+from pubsub_cluster.system.memory import collection_paused, release_memory
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.policy import BUILD_S_PER_ROW, LEAD_US, BuildPolicy
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
@@ -29,6 +29,8 @@ from pubsub_cluster.workers.swap import SLICE_ROWS
 ATTACHED = 1
 """Each layout has a `VisibleEngine` of its own, in which this is its generation."""
 
+TRIMMED_PREDICATES_MIN = 100_000
+"""With more, what a build leaves free in the heap would exceed what the rules themselves take."""
 log = logging.getLogger("pubsub_cluster.engine")
 
 
@@ -120,6 +122,8 @@ class Index:
             replaced = build.install()
             yield
             replaced.clear()
+            if snapshot[1].predicates > TRIMMED_PREDICATES_MIN:
+                release_memory()
 
         return steps()
 

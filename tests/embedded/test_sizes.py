@@ -1,4 +1,4 @@
-"""An oversized batch or rule is refused before it is split or parsed."""
+"""An oversized batch or rule is refused before it is split or parsed, and a large build frees its memory."""
 
 import tracemalloc
 
@@ -7,6 +7,7 @@ import pytest
 from pubsub_cluster import Engine, LimitError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.calls.encoding import publication_of
+from pubsub_cluster.embedded import index
 from pubsub_cluster.embedded.inputs import batch_payload
 from pubsub_cluster.language import record
 from pubsub_cluster.protocol.messages import Answer
@@ -70,3 +71,14 @@ def test_a_stored_rule_is_never_too_large(tmp_path, monkeypatch):
     engine.update("old", enabled=False)
     engine.update("old", enabled=True)
     assert engine.match({"a": 1}) == ["old"]
+
+
+def test_a_build_with_many_predicates_returns_its_free_memory(monkeypatch):
+    released = []
+    monkeypatch.setattr(index, "release_memory", lambda: released.append(len(engine)))
+    monkeypatch.setattr(index, "TRIMMED_PREDICATES_MIN", 10)
+    with Engine() as engine:
+        for start in 0, 10:
+            engine.subscribe_many([{"expr": f"a BETWEEN 0 AND {n}.5"} for n in range(start, start + 10)])
+            engine.rebuild()
+    assert released == [20]
