@@ -75,10 +75,10 @@ def test_a_stored_rule_is_never_too_large(tmp_path, monkeypatch):
 
 def test_a_build_with_many_predicates_returns_its_free_memory(monkeypatch):
     released = []
-    monkeypatch.setattr(index, "release_memory", lambda: released.append(len(engine)))
+    monkeypatch.setattr(index, "release_memory", lambda: released.append(start))
     monkeypatch.setattr(index, "TRIMMED_PREDICATES_MIN", 10)
-    with Engine() as engine:
-        for start in 0, 10:
-            engine.subscribe_many([{"expr": f"a BETWEEN 0 AND {n}.5"} for n in range(start, start + 10)])
-            engine.rebuild()
-    assert released == [20]
+    engine = Engine()
+    for start in 0, 10:
+        engine.subscribe_many([{"expr": f"a BETWEEN 0 AND {n}.5"} for n in range(start, start + 10)])
+        engine.rebuild()
+    assert released == [10]
