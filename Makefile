@@ -286,11 +286,12 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m benchmarks.reports.figures; $(BIN)/python -m benchmarks.reports.peers_chart; exit $$status
 
 # The parts that have a table in the manual; tests/docs/test_generated.py checks that.
-PARTS ?= service spark-costs first-run
+PARTS ?= service spark-costs first-run best-algorithms
 FIGURES_FLAGS ?= --keep
 FIGURES_service = benchmarks.service --seconds 20 --sizes 1000000 --rounds 1
 FIGURES_spark-costs = benchmarks.spark.costs --parts orders backtests joins
 FIGURES_first-run = benchmarks.breadth --only 'start/on 10,000' 'cold/on 10,000'
+FIGURES_best-algorithms = benchmarks.papers.best_algorithms
 
 # A part that fails does not stop the others.
 .PHONY: figures
