@@ -153,7 +153,7 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
     if catching_up := totals.get("catching_up", 0):
         yield catching_up_notice(catching_up)
     if count := totals.get("suspended", 0) - catching_up:
-        yield f"delivery is suspended in {_queues_with(status, 'suspended', count)}: {see}"
+        yield f"{_queues_with(status, 'suspended', count)} {'is' if count == 1 else 'are'} suspended: {see}"
     named = status.get("delivery_queues", {}).get("at_risk", [])[:NAMED_MAX]
     yield from map(_risk_line, named)
     if (count := totals.get("at_risk_count", 0) - len(named)) > 0:

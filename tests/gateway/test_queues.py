@@ -275,7 +275,7 @@ def test_the_console_lists_problems_first_and_totals_all(http: httpx.Client) -> 
         assert (found["totals"]["count"], found["totals"]["backlog"]) == (2, 3)
         return [one["name"] for one in found["items"]]
 
-    assert http.get("/console/queue?name=q").json()["queue"]["state"] == "no consumer"
+    assert http.get("/console/queue?name=q").json()["queue"]["state"] == "no_consumer"
     assert (names(), names(order="backlog"), names(query="MAL")) == (
         ["small", "q"],
         ["q", "small"],

@@ -233,7 +233,7 @@ def test_times_that_stand_still_are_shown_in_the_verdict(rooms, time_at, step_s)
     rooms.client.queue_put("arrival", **ORDERED)
     for _ in range(4 if step_s == HOUR else 22):
         send(time_at)
-    assert rooms.has_problem("` are late or repeat their time")
+    assert rooms.has_problem("`q` of tenant plant are late or repeat their time")
     for _ in range(3):
         send(iso)
     assert not rooms.has_problem("repeat their time")

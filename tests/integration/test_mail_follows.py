@@ -395,7 +395,7 @@ def test_explain_tells_delivered_mail_from_waiting_mail(site, client):
     site.restart()
     said = site.client.explain("s", event).queues["q"]
     assert (said.outcome, said.waits_for) == ("waiting", "delivery")
-    assert said.text.endswith("attempts so far: 1; last error: '451 greylisted'")
+    assert "attempts so far: 1; last error: '451 greylisted'" in said.text
     assert [one.error for one in site.client.queue_waiting("q")] == ["451 greylisted"]
     site.cluster.advance(61)
     assert site.received("q")

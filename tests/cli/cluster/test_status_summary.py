@@ -42,7 +42,7 @@ PROBLEMS = [
     ({"shared_memory_lacking_bytes": (2 << 20) + 1}, "degraded", "at least 3 MiB"),
 ]
 DELIVERY_PROBLEMS = [
-    ({"all_queues": {"suspended": 2}}, "degraded", "suspended in 2 queues"),
+    ({"all_queues": {"suspended": 2}}, "degraded", "2 queues are suspended"),
     ({"all_queues": {"suspended": 1, "queues": [{"tenant": "acme"}]}}, "degraded", "with --tenant"),
     ({"all_queues": {"digests_filling": 1}}, "degraded", "nearly filled 1 queue"),
     ({"all_queues": {"overdue_s": 3_700.0}}, "degraded", "overdue by 1:01:40"),
