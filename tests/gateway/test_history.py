@@ -26,6 +26,8 @@ STEPS = [
     ("GET /console/queue?name=hook", None, {"dead_letters": [{"sequence": 2, "error": "HTTP 422"}]}),
     ("GET /console/active?name=alarms", None, {"items": [{"id": "hot", "owner": "eve"}]}),
     ("GET /console/waiting?name=daily&owner=ann", None, {"items": [{"sequence": 5, "owner": "ann"}]}),
+    ("GET /console/queue-subscriptions?name=alarms", None, {"is_complete": True}),
+    ("GET /console/at-stake?id=hot", None, {"alarms": 1, "is_complete": True}),
     ("GET /console/queue-settings?name=daily", None, {"stored": {"digest_s": 86_400}}),
     ("POST /console/preview", {"text": "price > 101"}, {"match_count": 2}),
     ("POST /console/matches", TRIAL, {"count": 1, "items": [{"queues": [{"waits_for": "digest"}]}]}),

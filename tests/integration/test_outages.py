@@ -52,7 +52,7 @@ def test_the_time_of_an_outage_is_no_silence(cluster, meanwhile):
             getattr(cluster, meanwhile)()
             cluster.start()
         assert beat(client, [90, 100], [1], alive=False) == [] and client.queue_get("q")["in_outage"]
-        assert "the feed of 1 queue is down" in health(client.status()).problems[0]
+        assert "the feed of the queue `q` is down" in health(client.status()).problems[0]
     assert beat(client, range(120, 140), [3]) == [(130, 1), (135, 2)]
     assert health(client.status()).verdict == "healthy"
 

@@ -139,7 +139,7 @@ def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_
         twice(Op.RESTORE, path=str(tmp_path / "backup"))
     assert tried >= COMMANDS
     assert {action for action in ACTIONS if (Op.QUEUE, action) not in tried} == {
-        "check", "get", "list", "dead", "waiting", "watch", "active",
+        "check", "get", "list", "dead", "waiting", "watch", "active", "count",
     }  # fmt: skip
 
 

@@ -4,20 +4,9 @@ import re
 
 import pytest
 
+from tests.support.browser_steps import SIZES, click, refuse_question
+
 pytestmark = pytest.mark.external
-SIZES = {"desktop": {"width": 1280, "height": 800}, "phone": {"width": 390, "height": 844}}
-
-
-def click(page, name):
-    page.get_by_role("button", name=name, exact=True).click()
-
-
-def refuse_question(page, action):
-    """Do something that must ask first, say no, and return the question."""
-    page.once("dialog", lambda dialog: dialog.dismiss())
-    with page.expect_event("dialog") as asked:
-        action()
-    return asked.value.message
 
 
 def lose_next_reply(page, url, method):

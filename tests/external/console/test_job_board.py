@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from tests.external.console.test_edits import refuse_question
+from tests.support.browser_steps import refuse_question
 from tests.support.clusters import wait_until
 from tests.support.job_board import Site
 

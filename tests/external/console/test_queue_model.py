@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.external.console.test_edits import SIZES, click, refuse_question
+from tests.support.browser_steps import SIZES, click, refuse_question
 
 pytestmark = pytest.mark.external
 TELLING = (

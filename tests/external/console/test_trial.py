@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.external.console.test_edits import SIZES, click
+from tests.support.browser_steps import SIZES, click
 from tests.support.clusters import wait_until
 from tests.support.webhook_server import WebhookServer
 
