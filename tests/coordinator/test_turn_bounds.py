@@ -25,6 +25,7 @@ from pubsub_cluster.coordinator.queues.deduplication import (
 from pubsub_cluster.coordinator.queues.recording.large_batches import buckets, deduplication, writer
 from pubsub_cluster.coordinator.queues.routing import intake
 from pubsub_cluster.coordinator.queues.store import chunk_cache
+from pubsub_cluster.coordinator.subscriptions import addressing
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import ACTIONS
 from tests.simulation.cluster import SimulatedCluster
@@ -43,6 +44,7 @@ STEPS = {
     lanes: ["STEP_ITEMS"],
     outbox: ["STEP_SHARES"],
     searches: ["STEP_ROWS"],
+    addressing: ["STEP_ROWS"],
     planning: ["AT_ONCE_ALERTS_MAX"],
     expiry: ["PAGE_ROWS"],
     table: ["READ_KEYS"],
@@ -140,6 +142,7 @@ def samples(cluster, size, is_one_batch, folder):
     yield "queue list", client.queue_list
     yield "queue check", ask(Op.QUEUE, action="check", name="daily", settings={})
     yield "queue waiting", partial(client.queue_waiting, "daily", owner="nobody")
+    yield "queue count", ask(Op.QUEUE, action="count", name="daily")
     yield "queue skip", partial(skip, "dead", [size])
     yield "queue dead, the last", partial(client.queue_dead_letters, "dead")
     skip("dead", range(1, size))

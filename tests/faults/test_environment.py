@@ -289,7 +289,7 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     expected.append("coordinator/queues/consuming/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
     expected += [
-        f"coordinator/handlers/explain.py: time.{name}" for name in ("time", "time_ns")
+        f"coordinator/handlers/explain_delivery.py: time.{name}" for name in ("time", "time_ns")
     ]  # it names times
     expected.append("system/syncing.py: time.time")  # the age of a file
     # A cleaner of temporary folders goes by the wall clock, which also runs while a Mac sleeps.

@@ -100,7 +100,7 @@ STEPS = [
     (f"schema show {TYPED}", "box: fit (optional)", {"types": [{"attributes": [{"optional": True}]}]}),
     # Research
     ("bench W0 --subscriptions 500 --events 50 --passes 1 --rival none", "verified", {"subscriptions": 500}),
-    ("reproduce --list", "rr4089-3a time per event", [{"name": "rr4089-3a"}]),
+    ("reproduce --list", "rr4089-3a 15 s time per event", [{"name": "rr4089-3a"}]),
 ]  # fmt: skip
 
 

@@ -57,6 +57,7 @@ REQUESTS = {
         for action in ("get", "list", "dead", "replay", "purge", "resume", "waiting", "skip", "discard")
     },
     "queue active": ("so", {"action": "active", "name": "none"}),
+    "queue count": ("so", {"action": "count", "name": "none"}),
     "queue resume_all": ("o", {"action": "resume_all"}),
     "queue clock": ("o", {"action": "clock"}),
     "queue watch": ("", {"action": "watch", "after": -1}),
