@@ -7,7 +7,7 @@ from functools import partial
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8
-from pubsub_cluster.papers.common.matching.conjunctions import ABSENT, Comparison, Conjunctions
+from pubsub_cluster.papers.common.matching.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.papers.common.workloads.rules import MISSING, TOP, Domain, Events, Rules, sorted_within
 from pubsub_cluster.papers.lesub.workloads import LeSubscribe
 from pubsub_cluster.papers.topss.workloads import T4
@@ -50,8 +50,7 @@ class Converted:
     def events(self, count: int, first: int = 0) -> Events:
         """Draw events [first, first + count)."""
         rows = self.rows(count, first)
-        is_absent = np.isnan(rows) | (rows == ABSENT)
-        return Events(self.domains, np.where(is_absent, MISSING, rows).astype(np.int32))
+        return Events(self.domains, np.where(np.isnan(rows), MISSING, rows).astype(np.int32))
 
 
 def t4(subscriptions: int, seed: int) -> Converted:
