@@ -115,7 +115,16 @@ def bridged(topics, cluster, **options):
         with running(bridge) as until:
             until(lambda: bridge.totals.record_count == count)
     assert topics.committed() == count
-    return topics.read(topics.output), topics.read(topics.rejects)
+    # Records without a key are spread over the partitions, among which there is no order.
+    return (
+        sorted(topics.read(topics.output), key=lambda each: place(each.value())),
+        sorted(topics.read(topics.rejects), key=lambda each: place(dict(each.headers())["pubsub.source"])),
+    )
+
+
+def place(text):
+    source = json.loads(text)
+    return source["offset"], source.get("event_index", 0)
 
 
 def through_http(http, body):
