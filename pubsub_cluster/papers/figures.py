@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from pubsub_cluster.papers.common.experiments.mechanisms import check_mechanisms
-from pubsub_cluster.papers.common.experiments.noise import reviewed
+from pubsub_cluster.papers.common.experiments.noise import NOISE, reviewed
 from pubsub_cluster.papers.common.experiments.outcome import Experiment, Note, Scale, Verdict, write_outcome
+from pubsub_cluster.papers.common.measuring.rounds import noise
 from pubsub_cluster.papers.htree.experiments import experiments as htree
 from pubsub_cluster.papers.lesub.experiments import experiments as lesub
 from pubsub_cluster.papers.riabov.experiments import experiments as riabov
@@ -30,5 +31,7 @@ def reproduce(name: str, scale: Scale, folder: Path, note: Note) -> tuple[list[V
     lines = [dict(line) for line in outcome.lines]
     check_mechanisms(name, lines)
     if experiment.timed_verdicts:
-        outcome = outcome._replace(verdicts=reviewed(outcome.verdicts, lines, experiment.timed_verdicts))
+        lines = [line | {NOISE: noise()} for line in lines]
+        verdicts = reviewed(outcome.verdicts, lines, experiment.timed_verdicts)
+        outcome = outcome._replace(lines=lines, verdicts=verdicts)
     return list(outcome.verdicts), write_outcome(name, outcome, experiment.claims, folder)

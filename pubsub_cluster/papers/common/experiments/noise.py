@@ -1,7 +1,8 @@
 """Marks verdicts as inconclusive if timing noise could reverse them.
 
 An experiment's conditions are evaluated again on copies of its results in which every time is scaled by its
-own random factor. This treats ratios, orders and fitted slopes alike, and passes the same as failures.
+own random factor, within the measured noise. This treats ratios, orders and fitted slopes alike, and passes
+the same as failures.
 """
 
 from __future__ import annotations
@@ -12,8 +13,8 @@ from collections.abc import Callable, Sequence
 
 from pubsub_cluster.papers.common.experiments.outcome import Lines, Verdict
 
-NOISE = 0.1
-"""Largest relative change of a time: the median standard deviation among three runs of RR-4089 figure 3."""
+NOISE = "noise"
+"""The column with `rounds.noise` of the run."""
 TRIALS = 300
 TIME_COLUMN = re.compile(r"\b(ns|us|ms|s|(micro|milli)?seconds|phase \d)\b")
 
@@ -22,7 +23,7 @@ def reviewed(
     verdicts: Sequence[Verdict], lines: Lines, timed_verdicts: Callable[[Lines], Sequence[Verdict]]
 ) -> list[Verdict]:
     """Return the verdicts, with those that some trial reverses made inconclusive."""
-    generator = random.Random(0)
+    generator, noise = random.Random(0), lines[0][NOISE]
     columns = [name for name in lines[0] if TIME_COLUMN.search(name)]
     assert columns, "no column is named with a unit of time"
     unstable: set[tuple[str, str]] = set()
@@ -30,13 +31,12 @@ def reviewed(
     for _ in range(TRIALS):
         varied = [
             line
-            | {name: line[name] * generator.uniform(1 - NOISE, 1 + NOISE) for name in columns if line[name]}
+            | {name: line[name] * generator.uniform(1 - noise, 1 + noise) for name in columns if line[name]}
             for line in lines
         ]
         unstable |= measured - {one[:2] for one in timed_verdicts(varied)}
-    return [_inconclusive(one) if one[:2] in unstable else one for one in verdicts]
-
-
-def _inconclusive(one: Verdict) -> Verdict:
-    why = f"It {one.verdict} as measured, but changing the times by up to {NOISE:.0%} reverses that."
-    return one._replace(verdict="inconclusive", why=why)
+    why = f"as measured, but changing the times by their noise of {noise:.1%} reverses that."
+    return [
+        one._replace(verdict="inconclusive", why=f"It {one.verdict} {why}") if one[:2] in unstable else one
+        for one in verdicts
+    ]

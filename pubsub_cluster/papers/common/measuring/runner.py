@@ -19,12 +19,10 @@ import statistics
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
 from pubsub_cluster.papers.common.measuring import quiet, record
-from pubsub_cluster.papers.common.measuring.clock import timed
 from pubsub_cluster.system.compiling import wait_for_kernels_at_start
 
 Options = argparse.Namespace
@@ -43,21 +41,6 @@ def alternate[K, T](
         for name, contender in contenders.items():
             results[name].append(contender())
     return {name: values[warm_up:] for name, values in results.items()}
-
-
-def median_cpu_s[K, T](
-    calls: Mapping[K, Callable[[], T]], rounds: int, warm_up: int = 0
-) -> tuple[dict[K, float], dict[K, T]]:
-    """Alternate calls in this process; return the median CPU seconds of each, and its last result."""
-    last: dict[K, T] = {}
-
-    def cpu_s(name: K) -> float:
-        last.pop(name, None)  # frees it before the timing
-        last[name], _, seconds = timed(calls[name])
-        return seconds
-
-    seconds = alternate({name: partial(cpu_s, name) for name in calls}, rounds, warm_up)
-    return {name: statistics.median(values) for name, values in seconds.items()}, last
 
 
 def ratios(top: Iterable[float], bottom: Iterable[float]) -> list[float]:

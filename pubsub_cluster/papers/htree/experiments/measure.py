@@ -1,6 +1,6 @@
 """Build, time and cross-check the HTREE matchers on one workload.
 
-Passes alternate and the median is used. Deviations are taken across the per-event medians. At large
+Passes are timed in `rounds`. Deviations are taken across the per-event medians. At large
 sizes, Simple and Tama get only a prefix of H-Tree's events (the paper uses 10,000). All matchers must agree
 on that prefix, and with brute force on one event.
 """
@@ -16,7 +16,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.papers.common.experiments.outcome import Verdict, decided
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
-from pubsub_cluster.papers.common.measuring.runner import alternate, median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import in_rounds, typical_cpu_s
 from pubsub_cluster.papers.htree.algorithms.h_tree import HTreeCore
 from pubsub_cluster.papers.htree.algorithms.plan import Axis, TreePlan, most_popular
 from pubsub_cluster.papers.htree.algorithms.range_core import ALL, RangeCore
@@ -81,7 +81,7 @@ class Load(NamedTuple):
 
     slow_events: int
     events: int
-    passes: int = 3
+    passes: int = 5
 
 
 def axes(attributes: Sequence[int]) -> tuple[Axis, ...]:
@@ -140,7 +140,7 @@ def timed(
     share = {name: values[: load.slow_events if name in SLOW else load.events] for name in subjects}
     for name, one in subjects.items():  # compiles
         one.core.match(share[name][:1])
-    seconds, rows = median_cpu_s(
+    seconds, rows = typical_cpu_s(
         {name: partial(one.core.match, share[name]) for name, one in subjects.items()}, load.passes
     )
     found: dict[str, tuple[I8, I8]] = {}
@@ -151,16 +151,16 @@ def timed(
         name: partial(event_times, one.core, share[name], np.unique(found[name][0]))
         for name, one in subjects.items()
     }
-    each = alternate(by_event, load.passes if spread else 0)
+    each = in_rounds(by_event, 3 if spread else 0)
     check_equal(found, min(len(one) for one in share.values()), ranges, values)
     timings = {}
     for name in subjects:
-        typical = np.median(each[name], axis=0) if spread else np.zeros((2, 1))
+        usual = np.median(each[name], axis=0) if spread else np.zeros((2, 1))
         hits = np.unique(found[name][0])
         timings[name] = Timing(
             1e6 * seconds[name] / len(share[name]),
-            1e6 * float(typical[0].std()),
-            1e6 * float(typical[1][hits].mean()) if spread and len(hits) else 0.0,
+            1e6 * float(usual[0].std()),
+            1e6 * float(usual[1][hits].mean()) if spread and len(hits) else 0.0,
             len(found[name][0]) / len(share[name]),
         )
     return timings
@@ -215,7 +215,7 @@ def lookup_us(plan: TreePlan, ranges: Ranges, values: Any) -> float:
     core = HTreeCore(plan)
     core.build(ranges.first(min(ranges.rows, FEW_ROWS)))
     core.lists.heads[:] = core.lists.heads.copy()  # otherwise all zero pages would share one physical page
-    seconds, _ = median_cpu_s({"lookup": lambda: core.match(values)}, 3)
+    seconds, _ = typical_cpu_s({"lookup": lambda: core.match(values)}, 3)
     return 1e6 * seconds["lookup"] / len(values)
 
 

@@ -24,7 +24,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     decided,
     save,
 )
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import typical, typical_cpu_s
 from pubsub_cluster.papers.htree.algorithms.h_tree import HTreeCore
 from pubsub_cluster.papers.htree.algorithms.plan import Axis, TreePlan
 from pubsub_cluster.papers.htree.algorithms.tama import TamaCore
@@ -107,9 +107,9 @@ def _distributions(size: int, load: Load) -> list[dict[str, Any]]:
         for values, mine in trees.items():
             for how, timing in timed(mine, events, load._replace(passes=1)).items():
                 rounds.setdefault((values, how), []).append(timing)
-    lines = []
+    lines, us = [], typical({key: [one.us for one in timings] for key, timings in rounds.items()})
     for (values, how), timings in rounds.items():
-        timing = sorted(timings)[ROUNDS // 2]
+        timing = timings[0]._replace(us=us[values, how])
         subject = trees[values][how]
         looked, compared = counted(subject, events)
         workload = RangeWorkload(size, width=NARROW, values=values)
@@ -148,7 +148,7 @@ def expected_work(workload: RangeWorkload, is_converted: bool, events: Any) -> t
 def _conversion_us(subject: Subject, events: Any) -> float:
     """Return the time per event to find positions, of which conversion is a part."""
     assert isinstance(subject.core, HTreeCore)
-    seconds, _ = median_cpu_s({"positions": partial(subject.core.positions, events)}, 5)
+    seconds, _ = typical_cpu_s({"positions": partial(subject.core.positions, events)}, 5)
     return 1e6 * seconds["positions"] / len(events)
 
 

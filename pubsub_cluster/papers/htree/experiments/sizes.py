@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.papers.common.experiments.fits import straight_line
 from pubsub_cluster.papers.common.experiments.outcome import (
@@ -167,7 +169,10 @@ def _draw_sizes(lines: list[dict[str, Any]], path: Path) -> None:
 def _grid(
     workload: RangeWorkload, settings: list[tuple[int, int]], load: Load, note: Note
 ) -> list[dict[str, Any]]:
-    """Time H-Trees of several (cells, levels) on one workload, each alternating with Tama."""
+    """Time H-Trees of several (cells, levels) on one workload, each alternating with Tama.
+
+    The trees do not fit into memory together. Tama does the same work beside each, so it scales their times.
+    """
     ranges = workload.ranges()
     values = workload.events(load.events, PLANTED_EVERY)
     last = plan_of(workload, ranges, *settings[-1])
@@ -198,6 +203,10 @@ def _grid(
             )
         del tree
         note(f"{workload.subscriptions:,} subscriptions, c = {cells}, l = {levels}")
+    tama_us = float(np.median([line["us per event"] for line in of(lines, "Tama")]))
+    for beside, line in zip(of(lines, "Tama"), of(lines, "H-Tree"), strict=True):
+        line["us per event"] *= tama_us / beside["us per event"]
+        beside["us per event"] = tama_us
     return lines
 
 

@@ -7,7 +7,6 @@ index maintenance.
 from __future__ import annotations
 
 import itertools
-import statistics
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -25,6 +24,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     save,
 )
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.rounds import typical
 from pubsub_cluster.papers.htree.algorithms import h_tree_kernels
 from pubsub_cluster.papers.htree.algorithms.h_tree import HTreeCore
 from pubsub_cluster.papers.htree.algorithms.plan import TreePlan
@@ -57,7 +57,7 @@ DELETE_LEVELS = (2, 4, 6, 8)
 DELETE_CELLS = 10
 ANY_COPIES = 1 << 16
 NAMES = ("Simple", "Tama", "H-Tree")
-INSERTION, CELLS_TIME = "us per insertion", "us to compute cells"
+INSERTION, TYPICAL, CELLS_TIME = "us per insertion", "typical us per insertion", "us to compute cells"
 ENTRIES, REPEATS = "index entries per subscription", "repeats skipped per event"
 DOMAIN = (0.0, float(RESOLUTION))
 Core: TypeAlias = SimpleCore | TamaCore | HTreeCore
@@ -110,6 +110,7 @@ def _inserted(workload: RangeWorkload, name: str, core: Core, lots: list[Ranges]
     entries = 0 if isinstance(core, SimpleCore) else int(core.lists.heads[:, 1].sum(dtype=np.int64))
     return line_of(workload, name, run=run) | {
         INSERTION: took,
+        TYPICAL: "",
         ENTRIES: entries / workload.subscriptions,
         CELLS_TIME: _cells_us(core) if isinstance(core, HTreeCore) else "",
     }
@@ -123,7 +124,9 @@ def _insertions(workload: RangeWorkload) -> Lines:
         for run in range(-1, RUNS)
         for name, core in _cores().items()
     ]
-    return lines[len(NAMES) :]
+    lines = lines[len(NAMES) :]
+    us = typical({name: [line[INSERTION] for line in of(lines, name)] for name in NAMES})
+    return [line | {TYPICAL: us[line["matcher"]]} for line in lines]
 
 
 def _median(lines: Lines, name: str, column: str) -> float:
@@ -141,7 +144,7 @@ def run_insertion(scale: Scale, note: Note) -> Outcome:
 
 def insertion_verdicts(lines: Lines) -> list[Verdict]:
     """Derive HTREE-32 from the CSV lines."""
-    simple, tama, tree = (_median(lines, name, INSERTION) for name in NAMES)
+    simple, tama, tree = (of(lines, name)[0][TYPICAL] for name in NAMES)
     verdict = decided(
         "HTREE-32",
         tree / simple <= 1.15 and 1.4 <= tama / simple <= 4,
@@ -282,7 +285,7 @@ def _deletion_line(
         name,
         **{
             "indexed attributes": levels,
-            "us per deletion": statistics.median(took),
+            "us per deletion": typical({name: took})[name],
             "compared per deletion": compared,
         },
     )

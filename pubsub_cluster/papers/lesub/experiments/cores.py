@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Protocol
@@ -13,7 +12,7 @@ from pubsub_cluster.base.arrays import F8, I8
 from pubsub_cluster.papers.common.matching.conjunctions import Conjunctions
 from pubsub_cluster.papers.common.matching.rows import matched_rows
 from pubsub_cluster.papers.common.measuring.clock import timed
-from pubsub_cluster.papers.common.measuring.runner import alternate
+from pubsub_cluster.papers.common.measuring.rounds import in_rounds, typical
 from pubsub_cluster.papers.lesub.algorithms.counting_kernels import COUNTERS, evaluate_all
 from pubsub_cluster.papers.lesub.algorithms.equality_preferred import EqualityPreferred
 from pubsub_cluster.papers.lesub.algorithms.fair_predicate import FairPredicate
@@ -88,7 +87,7 @@ def measured(made: LeSubscribe, cores: Mapping[str, Counted], events: F8) -> lis
         match_counts[name] = len(row)
         return cpu_s
 
-    times = alternate({name: partial(pass_s, name) for name in cores}, PASSES)
+    seconds = typical(in_rounds({name: partial(pass_s, name) for name in cores}, PASSES))
     assert len(answers) == 1, "two matchers disagree"
     return [
         {
@@ -96,7 +95,7 @@ def measured(made: LeSubscribe, cores: Mapping[str, Counted], events: F8) -> lis
             "matcher": name,
             "equality probability": made.equality_probability,
             "values of strings": made.string_values,
-            "us per event": 1e6 * statistics.median(times[name]) / len(events),
+            "us per event": 1e6 * seconds[name] / len(events),
             "matches per event": match_counts[name] / len(events),
             **{
                 f"{what} per event": float(core.counters[at]) / len(events)

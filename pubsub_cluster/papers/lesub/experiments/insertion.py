@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import statistics
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,7 +20,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Conjunctions, Core
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
-from pubsub_cluster.papers.common.measuring.runner import alternate
+from pubsub_cluster.papers.common.measuring.rounds import in_rounds, typical
 from pubsub_cluster.papers.lesub.algorithms.equality_clusters import conjunctions_at
 from pubsub_cluster.papers.lesub.algorithms.equality_preferred import EqualityPreferred
 from pubsub_cluster.papers.lesub.algorithms.fair_predicate import FairPredicate
@@ -98,17 +97,17 @@ def run(scale: Scale, note: Note) -> Outcome:
             core.build(conjunctions_at(everything, np.arange(size + INSERTED) < size))
             before[name] = core.bytes
             insertion_times(core, more[:2])
-        times = alternate(
+        times = in_rounds(
             {name: partial(insertion_times, core, more) for name, core in cores.items()}, ROUNDS
         )
         lines += [
             {
                 "subscriptions": size,
                 "matcher": name,
-                "us per insertion": 1e6 * statistics.median(mine),
+                "us per insertion": 1e6 * seconds,
                 "bytes added": cores[name].bytes - before[name],
             }
-            for name, mine in times.items()
+            for name, seconds in typical(times).items()
         ]
         note(f"{size:,} subscriptions")
     return Outcome(lines, [_incremental(SIZES[scale][0]), _times(lines)], partial(_draw, lines))

@@ -30,7 +30,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
 from pubsub_cluster.papers.common.matching.conjunctions import Conjunctions, brute_force
 from pubsub_cluster.papers.common.measuring.child import child_process
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import typical_cpu_s
 from pubsub_cluster.papers.lesub.algorithms.aguilera import Aguilera
 from pubsub_cluster.papers.lesub.algorithms.fair_predicate import FairPredicate
 from pubsub_cluster.papers.lesub.algorithms.gough import Gough
@@ -136,7 +136,7 @@ def phases(core: FairPredicate, events: Any) -> tuple[float, float]:
         for event in events:
             core.store.predicates.satisfied(event)
 
-    seconds, _ = median_cpu_s({"search": search, "whole": lambda: core.match(events)}, 5)
+    seconds, _ = typical_cpu_s({"search": search, "whole": lambda: core.match(events)}, 5)
     return seconds["search"], seconds["whole"]
 
 

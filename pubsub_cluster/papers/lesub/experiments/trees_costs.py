@@ -5,7 +5,6 @@ Sizes are ours: those of `trees_paths`, at which the tree has a million nodes.
 
 from __future__ import annotations
 
-import statistics
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,7 +21,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     save,
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Conjunctions, Core
-from pubsub_cluster.papers.common.measuring.runner import alternate
+from pubsub_cluster.papers.common.measuring.rounds import in_rounds, typical
 from pubsub_cluster.papers.lesub.algorithms.counting_kernels import CHECKS, LOOKUPS, PROBES
 from pubsub_cluster.papers.lesub.algorithms.equality_clusters import conjunctions_at
 from pubsub_cluster.papers.lesub.algorithms.equality_preferred import EqualityPreferred
@@ -54,10 +53,10 @@ def insertions(catalogue: Conjunctions, more: list[Conjunctions]) -> dict[str, f
     insertion_times(cores["fair predicate"], more[:2])
     insertion_times(cores["equality preferred"], more[:2])
     inserted = dict.fromkeys(cores, more) | {"gough": more[:GOUGH_INSERTED]}
-    times = alternate(
+    times = in_rounds(
         {name: partial(insertion_times, core, inserted[name]) for name, core in cores.items()}, ROUNDS
     )
-    return {name: statistics.median(mine) for name, mine in times.items()}
+    return typical(times)
 
 
 def measure(size: int) -> list[Line]:

@@ -6,7 +6,6 @@ of which differ.
 
 from __future__ import annotations
 
-import statistics
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +23,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Comparison, Conjunctions, Core
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.rounds import typical
 from pubsub_cluster.papers.lesub.algorithms.equality_clusters import conjunctions_at
 from pubsub_cluster.papers.lesub.algorithms.hanson import Hanson
 from pubsub_cluster.papers.lesub.experiments.trees_measures import match_times
@@ -132,7 +132,7 @@ def insertions(size: int) -> Line:
     event, _ = core.match(values)
     lo, hi = everything.constant.reshape(-1, 2).T
     assert len(event) == sum(int(((lo <= value) & (value <= hi)).sum()) for value in values[:, 0])
-    measured = {"insert us": statistics.median(found), "marks per interval": core.mark_count / len(lo)}
+    measured = {"insert us": typical({size: found})[size], "marks per interval": core.mark_count / len(lo)}
     return line("insertion", "most selective", size, **measured)
 
 

@@ -11,7 +11,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.papers.common.matching.conjunctions import WITH_ATTRIBUTE, Comparison, Conjunctions, Core
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import typical_cpu_s
 
 COMPARES: dict[Comparison, Callable[..., Any]] = {
     Comparison.LT: np.less,
@@ -36,7 +36,7 @@ def match_times(
     for name in cores:
         event, owner = cores[name].match(values[:CHECKED])
         assert set(zip(event.tolist(), owner.tolist(), strict=True)) == expected, f"{name} has other matches"
-    seconds, answers = median_cpu_s(
+    seconds, answers = typical_cpu_s(
         {name: partial(core.match, values) for name, core in cores.items()}, passes
     )
     sums = {

@@ -13,7 +13,7 @@ import numpy as np
 
 from pubsub_cluster.papers.common.experiments.outcome import Note, Outcome, Scale, canvas, decided, save
 from pubsub_cluster.papers.common.matching.conjunctions import WITH_ATTRIBUTE, Comparison, Conjunctions
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import typical_cpu_s
 from pubsub_cluster.papers.lesub.algorithms.neon import Neon
 from pubsub_cluster.papers.lesub.experiments.trees_measures import plain_matches
 from pubsub_cluster.papers.lesub.workloads import LeSubscribe
@@ -42,7 +42,7 @@ def measure(size: int) -> Line:
     kind = (np.arange(size) % 3 == 0).astype(np.int32)
     kinds = (np.arange(EVENTS) % 3 == 0).astype(np.int32)
     core.build(catalogue, kind)
-    seconds, _ = median_cpu_s({"match": lambda: core.match(values, kinds)}, PASSES)
+    seconds, _ = typical_cpu_s({"match": lambda: core.match(values, kinds)}, PASSES)
     event, owner = core.match(values, kinds)
     found = {pair for pair in zip(event.tolist(), owner.tolist(), strict=True) if pair[0] < CHECKED}
     is_mine = kinds[:CHECKED, None] == kind

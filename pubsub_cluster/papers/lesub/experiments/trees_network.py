@@ -6,7 +6,7 @@ it, so a tree of a dozen gives a lower bound.
 
 from __future__ import annotations
 
-import statistics
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +25,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Conjunctions, Core
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.rounds import in_rounds, typical
 from pubsub_cluster.papers.lesub.algorithms.aguilera import Aguilera
 from pubsub_cluster.papers.lesub.algorithms.equality_clusters import conjunctions_at
 from pubsub_cluster.papers.lesub.algorithms.gough import Gough
@@ -74,14 +75,10 @@ def run(scale: Scale, note: Note) -> Outcome:
         np.sort(event * SIZE + owner) for event, owner in (core.match(values) for core in cores.values())
     )
     assert np.array_equal(first, second), "two matchers disagree"
-    times: dict[str, list[float]] = {name: [] for name in cores}
     for core in cores.values():
         insertion_times(core, more[:2])
-    for _ in range(ROUNDS):
-        for name, core in cores.items():
-            times[name].append(insertion_times(core, more))
-    for name, core in cores.items():
-        lines.append(line(name, SIZE, core.bytes, 1e6 * statistics.median(times[name])))
+    times = in_rounds({name: partial(insertion_times, core, more) for name, core in cores.items()}, ROUNDS)
+    lines += [line(name, SIZE, cores[name].bytes, 1e6 * seconds) for name, seconds in typical(times).items()]
     return Outcome(lines, decide(lines, largest), lambda path: draw(lines, path))
 
 

@@ -29,7 +29,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Core
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import typical_cpu_s
 from pubsub_cluster.papers.lesub.algorithms.aguilera import Aguilera
 from pubsub_cluster.papers.lesub.algorithms.equality_clusters import conjunctions_at
 from pubsub_cluster.papers.lesub.algorithms.fair_predicate import FairPredicate
@@ -97,7 +97,7 @@ def gough_line(about: str, workload: LeSubscribe, core: Gough, build_s: float, v
         "again": lambda: descend(again, tree.levels, arrays, leaf[: len(again)], work[: len(again)]),
         "alone": lambda: descend(values, tree.levels, arrays, leaf, work),
     }
-    seconds, _ = median_cpu_s(calls, PASSES)
+    seconds, _ = typical_cpu_s(calls, PASSES)
     median = {name: 1e6 * one / len(values) for name, one in seconds.items()}
     return line(
         about,

@@ -32,7 +32,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
 from pubsub_cluster.papers.common.matching.interface import Matches
 from pubsub_cluster.papers.common.matching.naive import Naive
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import typical_cpu_s
 from pubsub_cluster.papers.riabov.algorithms import hilbert_r_tree, s_tree
 from pubsub_cluster.papers.riabov.algorithms import s_tree_packing as packing
 from pubsub_cluster.papers.riabov.algorithms.packed_tree import Searcher, Tree, bounded
@@ -120,7 +120,7 @@ def queries(name: str, workload: str, lo: Any, hi: Any, points: Any) -> dict[str
     searcher = Searcher(tree)
     points = np.ascontiguousarray(points)
     searcher.places(points[:1])
-    seconds, answers = median_cpu_s({name: lambda: searcher.places(points)}, PASSES)
+    seconds, answers = typical_cpu_s({name: lambda: searcher.places(points)}, PASSES)
     stops, _, visited = answers[name]
     return {
         "matcher": name,

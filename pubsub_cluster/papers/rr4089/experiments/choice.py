@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import itertools
 import math
+from functools import partial
 from typing import Any
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.papers.common.experiments.fits import straight_line
-from pubsub_cluster.papers.common.experiments.outcome import Verdict, decided
+from pubsub_cluster.papers.common.experiments.outcome import Verdict, decided, with_correction
 from pubsub_cluster.papers.common.matching.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.rounds import in_rounds, typical
 from pubsub_cluster.papers.common.workloads.mixed import ads
 from pubsub_cluster.papers.rr4089.algorithms import cluster_kernels as ck
 from pubsub_cluster.papers.rr4089.algorithms.cost import COSTS, Costs
@@ -89,6 +91,20 @@ def best_cost(catalogue: Conjunctions, tables: Any, costs: Costs) -> float:
     return matching_cost(core, costs)
 
 
+def two_triples() -> float:
+    """Return the greedy cost over that of all equalities, for subscriptions on ABC and on ABD.
+
+    The table on AB serves both kinds, and beside it neither triple is worth a table, although the two
+    together would be cheaper.
+    """
+    count, core = 5_000, Static(COSTS)
+    attribute = np.tile(np.array([0, 1, 2, 0, 1, 3], np.int32), count // 2)
+    constant = np.random.default_rng(1).integers(0, 5, 3 * count).astype(np.float64)
+    equalities = np.full(3 * count, Comparison.EQ, np.int8)
+    core.build(Conjunctions(np.arange(count), 3 * np.arange(count + 1), attribute, equalities, constant))
+    return matching_cost(core, COSTS) / maximal_cost(core, COSTS)
+
+
 def greedy(size: int) -> list[Verdict]:
     """RR-44, RR-45."""
     shown, is_optimum = [], True
@@ -131,7 +147,7 @@ def greedy(size: int) -> list[Verdict]:
     core = Static(CHEAP)
     core.build(tiny)
     beside = matching_cost(core, CHEAP) / min(every)
-    sizes = (2, 3, 1)
+    sizes, triples = (2, 3, 1), two_triples()
     subsets = [
         [chosen for n in range(k + 1) for chosen in itertools.combinations(range(k), n)] for k in sizes
     ]
@@ -144,13 +160,12 @@ def greedy(size: int) -> list[Verdict]:
             + ", ".join(f"{s:,} / {g**2:,}" for s, g in most_steps),
             "more steps than that",
         ),
-        Verdict(
+        with_correction(
             "RR-45",
-            "not decided" if is_optimum else "fails",
+            is_optimum and triples <= 1,
+            is_optimum,
             f"cost of greedy <= singles, maximal: {'; '.join(shown)}; tiny S: {beside:.3f} of the optimum; "
-            "ADS without its sets; schemas of at most four attributes, of the first 62",
-            "Measured: these workloads cannot prove it, and the tuner's tests have a counterexample.",
-            "holds" if is_optimum else "fails",
+            f"two triples: {triples:.2f} of maximal; ADS without its sets",
         ),
     ]
 
@@ -243,17 +258,21 @@ def w0_like(seed: int) -> Any:
 
 def moves(size: int) -> list[tuple[int, float]]:
     """RR-50: time the redistribution of clusters of growing size to an existing table."""
-    found = []
-    for share in (0.1, 0.2, 0.4, 0.6, 0.8, 1.0):
+    moved = {}
+
+    def move_s(count: int) -> float:
         core = Dynamic(CLOSED)
-        count = int(size * share)
         loads.load(core, w0(size), 0, count)
         core.clusters.add_table((0, 1))
         everything = core.maintenance.margin() > 0.0
         watch = Stopwatch()
         (decision,) = core.maintenance.redistribute(everything)
-        found.append((len(decision.moved), watch.cpu_s()))
-    return found
+        moved[count] = len(decision.moved)
+        return watch.cpu_s()
+
+    counts = (size * tenths // 10 for tenths in (1, 2, 4, 6, 8, 10))
+    seconds = typical(in_rounds({count: partial(move_s, count) for count in counts}, 3))
+    return [(moved[count], one) for count, one in seconds.items()]
 
 
 def moves_verdict(found: list[tuple[int, float]]) -> Verdict:

@@ -246,9 +246,9 @@ ANALYSIS: dict[str, Claim] = {
     "RR-45": Claim(
         "3.2.3, 5",
         "The greedy choice is a local optimum and beats indexing by single or by all equalities",
-        "C: on W0, ADS and example 3.1, cost(greedy) <= cost(singles) and cost(maximal), and no further "
-        "table lowers it",
-        correction="That holds on the tested workloads, but not for every set of subscriptions",
+        "C: on W0, ADS, example 3.1 and two triples that share a pair, cost(greedy) <= cost(singles) and "
+        "cost(maximal), and no further table lowers it",
+        correction="It does on W0, ADS and example 3.1, but indexing by all equalities can be cheaper",
     ),
     "RR-46": Claim(
         "3.1.1",

@@ -32,6 +32,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     save,
 )
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
+from pubsub_cluster.papers.common.measuring.rounds import typical
 from pubsub_cluster.papers.rr4089.algorithms.check_kernels import CHECKED
 from pubsub_cluster.papers.rr4089.algorithms.dynamic import Dynamic
 from pubsub_cluster.papers.rr4089.algorithms.static import Static
@@ -180,13 +181,13 @@ class Simulation:
 
     def _line(self, name: str, core: Clustered, from_h: float) -> dict[str, Any]:
         samples = self._samples
-        relative = np.divide(samples[name, MATCHING], samples[INITIAL, MATCHING])
+        us = typical({one: samples[one, MATCHING] for one in (name, INITIAL)})
         return {
             "strategy": name,
             "subscriptions": self._workload.subscriptions,
             "from hour": from_h,
-            "time / initial state": float(np.median(relative)),
-            REFERENCE: float(np.median(samples[INITIAL, MATCHING])),
+            "time / initial state": us[name] / us[INITIAL],
+            REFERENCE: us[INITIAL],
             CHECKS: float(np.mean(samples[name, CHECKS])),
             CHANGING: 1e3 * sum(samples[name, CHANGING]) / (WINDOW_H * 3_600),
             WORST: 1e3 * max(samples[name, WORST], default=0.0),

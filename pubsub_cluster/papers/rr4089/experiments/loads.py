@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
@@ -11,7 +10,7 @@ import numpy as np
 
 from pubsub_cluster.papers.common.matching.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.papers.common.measuring.clock import Stopwatch
-from pubsub_cluster.papers.common.measuring.runner import alternate
+from pubsub_cluster.papers.common.measuring.rounds import in_rounds, typical
 from pubsub_cluster.papers.rr4089.algorithms.check_kernels import CHECKED
 from pubsub_cluster.papers.rr4089.algorithms.propagation import PREFETCHED, Propagation
 from pubsub_cluster.papers.rr4089.algorithms.two_phase import TwoPhase
@@ -133,8 +132,16 @@ def timed(cores: Mapping[str, TwoPhase], events: Mapping[str, Any], passes: int)
         assert answers[-1] == answers[0], f"{name} finds other matches"
         return Times(*(one / len(rows) for one in (total, *core.seconds, int(core.counters[CHECKED]))))
 
-    found = alternate({name: partial(one_pass, name) for name in cores}, passes, warm_up=1)
-    return {name: Times(*map(statistics.median, zip(*times, strict=True))) for name, times in found.items()}
+    found = in_rounds({name: partial(one_pass, name) for name in cores}, 1 + passes)
+    return typical_times({name: times[1:] for name, times in found.items()})
+
+
+def typical_times[K](rounds: Mapping[K, list[Times]]) -> dict[K, Times]:
+    """Return `rounds.typical` of the total and of each phase."""
+    total, first, second = (
+        typical({key: [one[at] for one in rounds[key]] for key in rounds}) for at in range(3)
+    )
+    return {key: Times(total[key], first[key], second[key], rounds[key][0].checked) for key in rounds}
 
 
 def brute_force_count(workload: FixedAndFree, subscriptions: int, events: Any) -> int:

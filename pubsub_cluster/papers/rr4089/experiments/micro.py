@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -22,7 +21,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     save,
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Comparison, Conjunctions
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import in_rounds, typical, typical_cpu_s
 from pubsub_cluster.papers.rr4089.algorithms import check_kernels as hk
 from pubsub_cluster.papers.rr4089.algorithms.cluster_kernels import WIDTH_MAX
 from pubsub_cluster.papers.rr4089.algorithms.dynamic import Dynamic
@@ -81,9 +80,7 @@ def median_of(calls: Mapping[str, Callable[[], None]], repeats: int = 1) -> dict
         for _ in range(repeats):
             call()
 
-    seconds, _ = median_cpu_s(
-        {name: partial(repeat, call) for name, call in calls.items()}, PASSES, warm_up=1
-    )
+    seconds, _ = typical_cpu_s({name: partial(repeat, call) for name, call in calls.items()}, PASSES)
     return {name: one / repeats for name, one in seconds.items()}
 
 
@@ -113,14 +110,15 @@ def with_tables(
 
 def _look_up_lines(what: str, cases: Mapping[int, tuple[Dynamic, Any]]) -> Lines:
     """Time the second phase of each case, in turn."""
-    times: dict[int, list[float]] = {x: [] for x in cases}
-    for _ in range(PASSES):
-        for x, (core, rows) in cases.items():
-            core.seconds[:], core.counters[:] = (0.0, 0.0), 0
-            core.match(rows)
-            times[x].append(core.seconds[1] / len(rows))
+
+    def second_phase_s(core: Dynamic, rows: Any) -> float:
+        core.seconds[:], core.counters[:] = (0.0, 0.0), 0
+        core.match(rows)
+        return core.seconds[1] / len(rows)
+
+    seconds = typical(in_rounds({x: partial(second_phase_s, *case) for x, case in cases.items()}, PASSES))
     return [
-        _line(what, x, statistics.median(times[x]), core.counters[hk.LOOKED_UP] / len(rows))
+        _line(what, x, seconds[x], core.counters[hk.LOOKED_UP] / len(rows))
         for x, (core, rows) in cases.items()
     ]
 

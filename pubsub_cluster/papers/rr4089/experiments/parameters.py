@@ -57,12 +57,12 @@ def measured(workloads: dict[str, FixedAndFree], note: Note) -> tuple[Lines, dic
     cores = {kind: loaded(workload, note) for kind, workload in workloads.items()}
     events = {kind: dict.fromkeys(MAKERS, loads.rows_of(one, EVENTS)) for kind, one in workloads.items()}
     passes = [{kind: loads.timed(cores[kind], events[kind], 1) for kind in cores} for _ in range(PASSES)]
-    lines = []
-    for kind in workloads:
-        for name, core in cores[kind].items():
-            times = Times(*np.median([one[kind][name] for one in passes], axis=0).tolist())
-            lines.append(_line(name, kind, times, _tables(core)))
-    return lines, cores
+    found = loads.typical_times(
+        {(kind, name): [one[kind][name] for one in passes] for kind in cores for name in MAKERS}
+    )
+    return [
+        _line(name, kind, times, _tables(cores[kind][name])) for (kind, name), times in found.items()
+    ], cores
 
 
 def inequalities_read(core: Clustered, rows: Any) -> tuple[int, int, float]:

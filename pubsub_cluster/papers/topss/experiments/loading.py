@@ -25,7 +25,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     save,
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Conjunctions
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import typical_cpu_s
 from pubsub_cluster.papers.topss.algorithms.bit_matrix import BitMatrix
 from pubsub_cluster.papers.topss.algorithms.counting import Counting
 from pubsub_cluster.papers.topss.algorithms.growable_lists import GrowableLists
@@ -83,7 +83,7 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
         for name, make in loaders().items()
         if count <= MOST.get(name, count)
     }
-    median, moved = median_cpu_s(calls, passes_of(count))
+    median, moved = typical_cpu_s(calls, passes_of(count))
     return [
         {
             "matcher": name,

@@ -25,7 +25,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     save,
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Comparison, Conjunctions
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import typical_cpu_s
 from pubsub_cluster.papers.topss.algorithms.counting import Counting
 from pubsub_cluster.papers.topss.algorithms.sql import Sql
 from pubsub_cluster.papers.topss.experiments import matching_verdicts
@@ -46,8 +46,7 @@ from pubsub_cluster.papers.topss.workloads import T4
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (*PAPER_SIZES[:5], 200_000), "paper": PAPER_SIZES}
 EVENTS, PREDICATE_EVENTS = 10, 1_000
 SQLITE_MOST = 100_000
-PASSES_FEW, PASSES_MANY = 3, 9
-"""Passes above 100,000 subscriptions, and up to that size."""
+PASSES = 9
 
 
 def events_of_databases(count: int) -> int:
@@ -58,7 +57,6 @@ def events_of_databases(count: int) -> int:
 def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
     """Time the matchers that fit at this size; return CSV rows."""
     count, values = len(catalogue.owner), T4.events(EVENTS)
-    passes = PASSES_FEW if count > 100_000 else PASSES_MANY
     asked = values[: events_of_databases(count)]
     cores: dict[str, Counting] = {}
     for name, association in ASSOCIATIONS.items():
@@ -69,7 +67,7 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
             except CallerError:
                 continue
             cores[f"{name}{suffix}"] = core
-    median, _ = median_cpu_s({name: partial(core.match, values) for name, core in cores.items()}, passes)
+    median, _ = typical_cpu_s({name: partial(core.match, values) for name, core in cores.items()}, PASSES)
     lines = [_line(name, catalogue, median[name] / EVENTS, EVENTS) for name in cores]
     answers = {name: core.match(asked) for name, core in cores.items()}
     cores.clear()
@@ -94,7 +92,7 @@ def ask(
     """Time a database; return its CSV row and its matches."""
     core = make()
     core.build(catalogue)
-    median, answers = median_cpu_s({"": partial(core.match, values)}, PASSES_FEW)
+    median, answers = typical_cpu_s({"": partial(core.match, values)}, 3)
     line = _line(name, catalogue, median[""] / len(values), len(values))
     table = "rows" if "sequential" in name else "subs_preds"
     line["rows"] = int(core.database.numbers(f"SELECT count(*) FROM {table}")[0])
@@ -127,7 +125,7 @@ def predicate_phase(catalogue: Conjunctions) -> dict[str, float]:
     for core in cores.values():
         core.build(catalogue)
     calls = {name: partial(core.predicates.bits, values) for name, core in cores.items()}
-    median, _ = median_cpu_s(calls, PASSES_MANY)
+    median, _ = typical_cpu_s(calls, PASSES)
     return {name: 1e3 * seconds / PREDICATE_EVENTS for name, seconds in median.items()}
 
 

@@ -28,7 +28,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Conjunctions
 from pubsub_cluster.papers.common.measuring.clock import timed
-from pubsub_cluster.papers.common.measuring.runner import alternate, median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import in_rounds, typical, typical_cpu_s
 from pubsub_cluster.papers.topss.algorithms.ordered_lists import OrderedLists
 from pubsub_cluster.papers.topss.algorithms.predicate_book import Predicates
 from pubsub_cluster.papers.topss.algorithms.predicate_table import PredicateTable
@@ -43,8 +43,7 @@ SIZES: dict[Scale, tuple[int, ...]] = {
 }
 LARGEST_MIX: dict[Scale, tuple[int, ...]] = {"small": (), "paper": (6_000_000,)}
 EVENTS: dict[Scale, int] = {"small": 5, "paper": 20}
-PASSES_FEW, PASSES_MANY = 3, 7
-"""Passes above 100,000 predicates, and up to that size."""
+PASSES = 9
 WORKLOADS = (T_SMALL, T_MEDIUM, T_BIG, T_MIX)
 CHANGED = 2_000
 """Predicates that are added and removed in a timed pass."""
@@ -66,7 +65,7 @@ def measure(workloads: tuple[Topss, ...], size: int, events: int) -> list[dict[s
     for one in workloads:
         made |= {f"{one.name} {kind}": it for kind, it in built(one, drawn[one.name]).items()}
     calls = {name: partial(structure.bits, values[name.split()[0]]) for name, structure in made.items()}
-    median, answers = median_cpu_s(calls, PASSES_MANY if size <= 100_000 else PASSES_FEW)
+    median, answers = typical_cpu_s(calls, PASSES)
     lines = []
     for name, structure in made.items():
         workload, kind = name.split()
@@ -107,8 +106,9 @@ def changes(workload: Topss, sizes: tuple[int, ...]) -> dict[int, tuple[float, f
         numbers, _, added_s = timed(partial(table.add, more))
         return 1e9 * added_s / CHANGED, 1e9 * timed(partial(table.remove, numbers)).cpu_s / CHANGED
 
-    times = alternate({size: partial(change_ns, table) for size, table in tables.items()}, PASSES_MANY)
-    return {size: tuple(np.median(rounds, axis=0).tolist()) for size, rounds in times.items()}
+    times = in_rounds({size: partial(change_ns, table) for size, table in tables.items()}, PASSES)
+    added, removed = (typical({size: [one[at] for one in times[size]] for size in sizes}) for at in range(2))
+    return {size: (added[size], removed[size]) for size in sizes}
 
 
 def run(scale: Scale, note: Note) -> Outcome:

@@ -25,7 +25,7 @@ from pubsub_cluster.papers.common.experiments.outcome import (
     with_correction,
 )
 from pubsub_cluster.papers.common.matching.conjunctions import Comparison, Conjunctions
-from pubsub_cluster.papers.common.measuring.runner import median_cpu_s
+from pubsub_cluster.papers.common.measuring.rounds import typical_cpu_s
 from pubsub_cluster.papers.topss.algorithms.association import BYTES_MAX, Matrix
 from pubsub_cluster.papers.topss.algorithms.counting import PREDICATES_MAX, Counting
 from pubsub_cluster.papers.topss.algorithms.growable_lists import GrowableLists
@@ -39,15 +39,14 @@ from pubsub_cluster.papers.topss.workloads import T4
 
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (*PAPER_SIZES[:5], 200_000), "paper": PAPER_SIZES}
 EVENTS = 10
-PASSES_FEW, PASSES_MANY = 3, 9
-"""Passes above 100,000 subscriptions, and up to that size."""
+PASSES = 9
 WORD = 64
 TOLERANCE = 0.1
 
 
 def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
     """Time the association tables that fit; return CSV rows."""
-    count, values = len(catalogue.owner), T4.events(EVENTS)
+    values = T4.events(EVENTS)
     cores = {}
     for name, association in ASSOCIATIONS.items():
         core = counting(association)
@@ -58,7 +57,7 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
         cores[name] = core
     bits = next(iter(cores.values())).predicates.bits(values)
     calls = {name: partial(core.count, bits) for name, core in cores.items()}
-    median, answers = median_cpu_s(calls, PASSES_FEW if count > 100_000 else PASSES_MANY)
+    median, answers = typical_cpu_s(calls, PASSES)
     owners = {
         name: (np.repeat(np.arange(EVENTS), np.diff(stops)), found[: stops[-1]].astype(np.int64))
         for name, (stops, found) in answers.items()
