@@ -3,8 +3,6 @@
 The commands are imported only after the Ctrl-C handler is installed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pubsub_cluster.cli.interrupts import run_interruptibly

@@ -1,7 +1,5 @@
 """The options that keyed queues and keyed streams have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

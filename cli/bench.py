@@ -1,7 +1,5 @@
 """``bench``: measure a named workload against baselines and check the results."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """Collects and prints the linter's warnings for files of subscriptions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any

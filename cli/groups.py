@@ -1,7 +1,5 @@
 """The base of every command group: complete help lines, and a hint for an unknown command."""
 
-from __future__ import annotations
-
 import difflib
 import inspect
 from collections.abc import Iterable, Mapping

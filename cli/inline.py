@@ -1,7 +1,5 @@
 """JSON that is written on the command line in place of a file name."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -4,8 +4,6 @@ Commands are imported on use. ``--help`` imports them all, so their modules must
 matplotlib only inside functions.
 """
 
-from __future__ import annotations
-
 import importlib
 import warnings
 from collections.abc import Iterable, Mapping

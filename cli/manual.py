@@ -1,7 +1,5 @@
 """``manual``: print the pages under ``docs/``, which are installed with the package."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -3,8 +3,6 @@
 click would do so in every argument, and so rewrite rules and events.
 """
 
-from __future__ import annotations
-
 import copy
 import glob
 import os

@@ -1,7 +1,5 @@
 """Fits the cluster's fixed buffers into the free shared memory. Used by both ``start`` and ``doctor``."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

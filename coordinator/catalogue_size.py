@@ -1,7 +1,5 @@
 """Fits the catalogue into the address space. Its segment is sparse, but by default reserves over 30 GiB."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 It decides whether they may interpret, starts compilers on free cores, and shows progress if anyone waits.
 """
 
-from __future__ import annotations
-
 import logging
 
 from pubsub_cluster.base.progress import show_life

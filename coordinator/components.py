@@ -5,8 +5,6 @@ clients and child processes come from `Transports`, which the simulation replace
 coordinator without sockets.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

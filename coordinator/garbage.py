@@ -6,8 +6,6 @@ then, so frequent work must make none. The usual cause is a caught error that a 
 refers to: see `PubSubError.detached`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import sys

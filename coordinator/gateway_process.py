@@ -3,8 +3,6 @@
 The port is bound here, so that a bad address fails the start, and connections wait during a restart.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import ipaddress
 import logging

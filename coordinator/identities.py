@@ -1,7 +1,5 @@
 """Identifies subscriptions in a way that outlasts restarts and compaction, for `Alerts.rule`."""
 
-from __future__ import annotations
-
 import contextlib
 import weakref
 from collections.abc import Callable, Generator

@@ -1,7 +1,5 @@
 """Follows the counters of losses and failures, so that the health verdict knows which have grown recently."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Keeps the record that `SharedIndex` readers follow (`shm.index.state`) up to date."""
 
-from __future__ import annotations
-
 import logging
 import time
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """Runs a coordinator in the current process, restarting it after a restore."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 from collections.abc import Callable

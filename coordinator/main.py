@@ -6,8 +6,6 @@ start-up error. While a long step of the start advances, spaces precede that lin
 requested stop, `CANNOT_START` after a start-up error, and another status after a failure.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import logging

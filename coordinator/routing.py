@@ -5,8 +5,6 @@ Every request passes here, so what applies to all requests is done in one place,
 the coordinator. A handler that returns a generator is run in steps, as a task of the `runner`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Generator, Mapping
 from functools import partial

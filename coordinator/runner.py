@@ -6,8 +6,6 @@ not grow with their number or their size. A tenant's task queues of one kind als
 tenant gains nothing by having many task queues.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

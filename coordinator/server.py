@@ -8,8 +8,6 @@ Whatever may take longer is a task of the `runner`. `components` constructs what
 Read `run`, `serve_once`, `_on_page` and `carry_out` first, and then `coordinator.handlers.publish`.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -4,8 +4,6 @@ The work then reads as sequential code, and no other request is handled between 
 can also ask for a pause, or wait for a condition such as the end of a write. `runner` takes the steps.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TypeAlias, TypeVar

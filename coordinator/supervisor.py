@@ -6,8 +6,6 @@ with its supervisor, and the supervisor exits when the cluster is stopped.
 It is unnecessary under systemd or Docker: the coordinator exits with status 0 only after a requested stop.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -5,8 +5,6 @@ coordinator is otherwise idle, leaving CPU for workers and clients. Sustained wo
 requests are waiting.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ a start is tried first, read-only. The result becomes a snapshot, and the real r
 need not compile the rules again.
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Kills child processes that are frozen or overdue. Their deaths are then handled like any other."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

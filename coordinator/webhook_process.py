@@ -1,7 +1,5 @@
 """Keeps the webhook process running while some queue has a webhook."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

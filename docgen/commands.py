@@ -5,8 +5,6 @@ code is then 1 when the page is stale. The page is made from the commands' own
 declarations, not from what a version of click prints, so that it changes only when a command does.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 import textwrap

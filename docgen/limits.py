@@ -3,8 +3,6 @@
 python -m docgen.limits [--check]
 """
 
-from __future__ import annotations
-
 import pkgutil
 import sys
 import tomllib

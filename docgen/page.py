@@ -1,7 +1,5 @@
 """Write a generated page, or check that it is current."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

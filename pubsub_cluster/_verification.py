@@ -7,8 +7,6 @@ constants.
 Runs as a separate process, like `coordinator.maintenance.process`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from dataclasses import replace

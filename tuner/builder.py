@@ -10,8 +10,6 @@ packs everything anew, because at the tuner's low priority, incremental packing 
 latency.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import NamedTuple

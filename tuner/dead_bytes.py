@@ -8,8 +8,6 @@ Removals add nothing. So when fewer rows are live than when the store reached it
 taken to be of average size. If they were small, the next useless copy waits for a share of the rest to go.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from operator import mul

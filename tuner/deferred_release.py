@@ -4,8 +4,6 @@ The last process to close a segment frees its pages, which is slow for large one
 priority so that a worker does not stall between batches.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -4,8 +4,6 @@ The copy is private to the tuner until the coordinator switches to it
 (`coordinator.tuning.catalogue_compaction`).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter

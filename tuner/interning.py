@@ -4,8 +4,6 @@ A set's hash is the sum of its members' splitmix64 hashes (Steele, Lea, Flood 20
 collision (one chance in 40 million at a million sets) affects only the choice of tables, never a match.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U8

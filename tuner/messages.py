@@ -1,7 +1,5 @@
 """Messages between the coordinator and the tuner: small, typed, MessagePack on the socket."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated, Any, TypeAlias
 

@@ -9,8 +9,6 @@ all matching time counts.
 asks for workers and `SharedIndex` readers, and adds what needs a clock (`coordinator.tuning.rebuild_policy`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from statistics import median

@@ -4,8 +4,6 @@ Run as ``python -m pubsub_cluster.tuner.process``. It reads the catalogue and ba
 writes new segments. The coordinator owns those segments and decides when to activate them.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import functools

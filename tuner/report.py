@@ -1,7 +1,5 @@
 """Summarises a layout as JSON-compatible data for ``pubsub-cluster tune show``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

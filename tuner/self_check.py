@@ -4,8 +4,6 @@ The expected result is computed from the catalogue in plain Python (`language.re
 independently of layouts, deltas, kernels and encoders.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The catalogue segments that a worker has mapped: one per epoch, for as long as a generation needs it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from pubsub_cluster.shm.catalogue import CatalogueReader

@@ -1,7 +1,5 @@
 """Tests `clear_when` conditions, in plain Python: only things that have matched need them."""
 
-from __future__ import annotations
-
 import mmap
 import time
 

@@ -5,8 +5,6 @@ compile different kernels and load each other's. A long task is parked and goes 
 tasks of others.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import threading

@@ -4,8 +4,6 @@ A worker computes the list in at most 0.2 % of its time, so it is a few seconds 
 rules.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

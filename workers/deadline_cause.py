@@ -3,8 +3,6 @@
 The fork that matches the batch is ended by a signal, so it keeps its findings in shared memory.
 """
 
-from __future__ import annotations
-
 import logging
 import mmap
 import struct

@@ -4,8 +4,6 @@ It ignores layouts and shards, and returns the matches of the whole catalogue. T
 shards already use their kernels, because merging the shards' results removes repeats.
 """
 
-from __future__ import annotations
-
 from weakref import WeakKeyDictionary
 
 from pubsub_cluster.base.deadline import LargeBatch

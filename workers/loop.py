@@ -7,8 +7,6 @@ preparing a new generation, are done in slices between messages.
 The loop sends the heartbeats itself, because a thread would keep sending them during an endless loop.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

@@ -1,7 +1,5 @@
 """Fills the cache with every kernel that the product calls, by running each on a tiny input."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ It sets CPU affinity and scheduling before importing NumPy and Numba, then runs 
 worker's state can be rebuilt after a restart.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import logging

@@ -4,8 +4,6 @@ A test that runs before the index does not know its rows. Of ``s = 1 AND P`` and
 first needs ``P`` for an event with ``s = 1``.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from functools import cache

@@ -5,8 +5,6 @@ costs a round trip, but keeps this work for each match in a kernel, outside the 
 does not fit the worker's result slot is passed on in several pages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -6,8 +6,6 @@ All shards map the same layout, so they can use the same labels. Attribute numbe
 so the header has their names.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """What tests of patterns, comparisons and checks have cost; `matching.costs` attributes it to rules."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A new generation is reported as attached only when its delta has caught up, so i
 The old one is unmapped when the worker is idle, because batches queue up right after a swap.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 

@@ -6,8 +6,6 @@ conditions. The task names its generation, catalogue counts, version and time, s
 finds the same matches. `loop` decides when a task runs, and `results` writes the outcome.
 """
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from collections.abc import Callable, Mapping, Sequence

@@ -8,8 +8,6 @@ After three deaths of workers in upkeep, a waiting batch is answered ``busy`` in
 poison, because its retry may be bound to a newer layout.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable, Iterator

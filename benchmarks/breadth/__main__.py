@@ -10,8 +10,6 @@ this folder into it. It needs Linux and the development dependencies.
 The groups:
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """The inputs, a job board's listings and alerts, with the plain Python and SQLite that serve as baselines."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import sqlite3

@@ -1,7 +1,5 @@
 """Events from files and from Python values."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import dataclasses

@@ -1,7 +1,5 @@
 """Times a row beside its baseline, and runs the programs and the cluster that rows need."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

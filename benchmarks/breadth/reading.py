@@ -4,8 +4,6 @@ Each version reads the same files with `read_batches` in a process of its own, a
 ratios are of CPU time, with the other version as 1. Both must find the same number of events.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import statistics

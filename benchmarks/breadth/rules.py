@@ -1,7 +1,5 @@
 """Loading rules, and storing them."""
 
-from __future__ import annotations
-
 import csv
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Short programs and commands, in new processes."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The TypeScript client, in one Node.js process that has the inputs at hand."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Administering rules, inspecting them, and draining queues."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -7,8 +7,6 @@ changes that start at the same time, and after a pause in which changes ran alon
 Replies are checked as in `benchmarks.changes.churn`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 import time

@@ -6,8 +6,6 @@ Subscriptions of an in-memory catalogue are replaced between builds. The dynamic
 tables, as in the tuner (`tuner.planner.live`). Each layout is checked against brute force on one batch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

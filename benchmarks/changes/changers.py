@@ -1,7 +1,5 @@
 """Background client processes that change the catalogue during a measurement."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import deque

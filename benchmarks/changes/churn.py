@@ -12,8 +12,6 @@ Every reply is checked: exactly for the base catalogue, and against an upper bou
 subscriptions. ``--keep`` records the results in ``benchmarks/results/churn.csv``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 import subprocess

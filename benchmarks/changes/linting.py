@@ -1,7 +1,5 @@
 """What the linter adds to a bulk load: ``python -m benchmarks.changes.linting``."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import warnings

@@ -6,8 +6,6 @@ Applying: a publisher and a subscriber each send one request after the other whi
 new set. The figure is the longest wait for a reply. No event may match only a part of the set.
 """
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 import time

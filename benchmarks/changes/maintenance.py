@@ -7,8 +7,6 @@ size free. The part ``erasure`` times `erase_owner` for owners whose 20 matches 
 backlog.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

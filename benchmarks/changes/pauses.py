@@ -6,8 +6,6 @@ a resize. Latency counts from the scheduled send time. The controls are the wors
 maintenance, and stalls of the machine itself (`benchmarks.probes.standstill`).
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

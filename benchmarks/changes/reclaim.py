@@ -7,8 +7,6 @@ indexes all subscriptions, matches events, removes the subscriptions and waits u
 ``--keep`` records the results in ``benchmarks/results/reclaim.csv``.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -6,8 +6,6 @@ After ``pubsub-cluster load``, the cluster is restarted three times: after SIGKI
 are indexed, after SIGKILL once it is idle with a snapshot, and after a clean stop.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from functools import partial

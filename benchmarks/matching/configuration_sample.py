@@ -6,8 +6,6 @@ Writes ``benchmarks/results/configuration.csv``: both planning times, the ratio 
 event over all clauses, and the total planning time for the largest catalogue. See RR-4089 section 3.2.3.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pubsub_cluster.papers.bench.levels import SAMPLE_BATCH, SAMPLE_EVENTS

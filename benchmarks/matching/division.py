@@ -5,8 +5,6 @@ batch, and a streaming one keeps several in flight. The estimate needs no more c
 follows from CPU time: however many workers there are, the coordinator's busiest thread sees every event.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import itertools

@@ -6,8 +6,6 @@ Propagation (`papers.rr4089.algorithms`) answers all events, brute force the fir
 into ``bench/expected.json``, and every later run with the same name, size, seed and events must find it.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -6,8 +6,6 @@ Prints microseconds per event, index bytes per subscription and build seconds. T
 against brute force, and every timed pass against the first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pubsub_cluster.papers.bench.levels import KernelRun, PayloadRun, load

@@ -4,8 +4,6 @@ To save time, subscriptions are written directly to the change log before the cl
 measured after it has sampled events, indexed everything and matched more events.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from pathlib import Path

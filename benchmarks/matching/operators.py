@@ -3,8 +3,6 @@
 Run ``python -m benchmarks.matching.operators``. Two engines take turns on new batches of JSON events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from random import Random

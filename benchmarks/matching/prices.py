@@ -3,8 +3,6 @@
 Each rule watches one of 200 symbols, and an event matches a few of them.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from functools import partial

@@ -4,8 +4,6 @@ Each version runs in a process of its own on the same rules and events, and the 
 of CPU time, with the other version as 1. Both must find the same number of matches.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import subprocess

@@ -7,8 +7,6 @@ and serialises up to 100 events as JSON. ``--live`` also times a durable `Client
 with and without retained events.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Both hold the same rules and take turns matching the same JSON events, one per c
 Memory is that of a new process with one `SharedIndex`, minus the same for the cluster while it was empty.
 """
 
-from __future__ import annotations
-
 import itertools
 import multiprocessing
 import re

@@ -8,8 +8,6 @@ matcher, one file for SQLite. Ratios are per event. Growth is the time with ten 
 Memory and total command time are measured in a fresh process.
 """
 
-from __future__ import annotations
-
 import random
 import statistics
 import subprocess

@@ -8,8 +8,6 @@ against every rule of their log source. The output has one line per rule and fil
 delta-encoded line numbers.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import zipfile

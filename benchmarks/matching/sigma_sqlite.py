@@ -7,8 +7,6 @@ those of SQL: names of columns ignore case, NOT of a missing field is unknown, L
 only.
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 import sqlite3

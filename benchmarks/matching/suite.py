@@ -3,8 +3,6 @@
 Each workload runs in its own process.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

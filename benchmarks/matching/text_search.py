@@ -8,8 +8,6 @@ called once per string, including case folding; the kernel is called once, with 
 find the same patterns. pyahocorasick, ahocorasick-rs and hyperscan are each skipped if not installed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 from collections.abc import Callable, Iterable, Iterator

@@ -3,8 +3,6 @@
 Each rule is a window of up to an hour within a year. The events' times and offsets differ.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, timezone

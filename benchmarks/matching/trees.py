@@ -9,8 +9,6 @@ the first events against brute force. A ratio above 1 means the tree is slower. 
 row number per box.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

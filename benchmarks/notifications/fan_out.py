@@ -8,8 +8,6 @@ that of a run without listeners. Further rounds compare timings with and without
 resumed, it must receive every notification or a count of those dropped.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

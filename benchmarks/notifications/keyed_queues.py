@@ -4,8 +4,6 @@ Times are CPU time of the client and all cluster processes together. Half of the
 rule each. The number of queued notifications is checked after every run.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import tempfile

@@ -8,8 +8,6 @@ processes, and `--owners` are those of one connection. A batch is published once
 every owner. The figures are the CPU time of all processes, and of the coordinator alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -4,8 +4,6 @@ The cluster remembers 50 million reports, of which a million are open alarms. Ea
 so that its turns are the only ones that count, and is followed by events of old keys.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time

@@ -5,8 +5,6 @@ get the same events. One watches the price. The publishers of the others add `pr
 queue with the same key and for none.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from functools import partial

@@ -4,8 +4,6 @@ Run ``python -m benchmarks.notifications.queues [PART...]``. Times are CPU time 
 and all cluster processes together. Every notification is counted against an `Engine`'s matches.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

@@ -5,8 +5,6 @@ cluster and its client, until the last timer has reported and the cluster is idl
 reading is a sign of life; otherwise one in 200 begins an alarm.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Generator, Iterator

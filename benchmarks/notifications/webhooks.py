@@ -4,8 +4,6 @@ Three variants take turns against one minimal server, which times them and check
 bare aiohttp loop, a queue that drains its backlog, and the same beside dead targets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

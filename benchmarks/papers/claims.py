@@ -7,8 +7,6 @@ Each experiment runs in its own process, to isolate its memory. ``--keep`` copie
 ``docs/papers.md`` is generated.
 """
 
-from __future__ import annotations
-
 import argparse
 import csv
 import shutil

@@ -8,8 +8,6 @@ unicast. *Wasted* is the fraction of receipts by uninterested members. An offlin
 group counts, thresholds and narrow interests runs first, then a real cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple

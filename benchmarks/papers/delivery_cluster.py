@@ -3,8 +3,6 @@
 Traffic comes from the cluster's counters. The listeners' notifications are checked against brute force.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 import zlib

@@ -10,8 +10,6 @@ turns on the same events.
 Every reply is checked against the matches at its catalogue version, and a sample of those by brute force.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import shutil

@@ -6,8 +6,6 @@ Each cluster has one worker. All stay running and are measured alternately on W0
 are checked against the naive matcher.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 

@@ -9,8 +9,6 @@ SITE      500 single listings a second from eight processes, in a cluster and Po
 TICKS     price alerts in a cluster, beside sorted thresholds
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import time

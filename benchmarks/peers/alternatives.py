@@ -1,7 +1,5 @@
 """Saved searches in a cluster, and in what a site would use instead, in CPU time of all processes."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

@@ -1,7 +1,5 @@
 """A busy site in a cluster and in PostgreSQL: eight processes publish single listings, and one consumes."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import multiprocessing

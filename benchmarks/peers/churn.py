@@ -4,8 +4,6 @@ The churn subscribes the oldest rule again under a new id and removes the old on
 replacements it matches an event. The set of expressions stays the same, so every answer can be checked.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import os

@@ -1,7 +1,5 @@
 """Run one workload at one size: the systems take turns on the same events, and their ids are checked."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections import defaultdict

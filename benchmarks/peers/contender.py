@@ -1,7 +1,5 @@
 """One system in a comparison: load it, warm it up, and time its turns."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable
 

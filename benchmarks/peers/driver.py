@@ -1,7 +1,5 @@
 """Drives an `Engine` or a cluster with the protocol described in `process`. Public API, default settings."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import sys

@@ -4,8 +4,6 @@ There are few symbols and many thresholds, and prices move a little. So a tick m
 of which the tick before it matched too.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from random import Random

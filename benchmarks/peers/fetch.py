@@ -3,8 +3,6 @@
 The user-agent patterns and the news are read in place from the folder of external data.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import shutil

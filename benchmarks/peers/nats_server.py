@@ -1,7 +1,5 @@
 """Run a private nats-server on a free loopback port."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The NATS side of `services`, through nats-py on uvloop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Coroutine

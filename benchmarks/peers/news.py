@@ -1,7 +1,5 @@
 """Searches on real articles. A rule is one condition, whose constant is the search's expression."""
 
-from __future__ import annotations
-
 import functools
 import warnings
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Saved searches in the percolator of a private OpenSearch node, on a free loopback port."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Sequence
 from http.client import HTTPConnection

@@ -1,7 +1,5 @@
 """The results of a run whose parts can also be recorded one at a time."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.papers.common.measuring.record import Figure

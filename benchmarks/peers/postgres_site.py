@@ -1,7 +1,5 @@
 """Saved searches in a private PostgreSQL with PostGIS, which listens only on a socket in its folder."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

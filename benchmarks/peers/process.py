@@ -13,8 +13,6 @@ collect        collect garbage
 fallbacks      (cluster only) count the events decoded in Python
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import tempfile

@@ -4,8 +4,6 @@ A rule is one regular expression on the attribute `ATTRIBUTE`. Both libraries co
 the command ``change`` is missing. Time budgets are ignored.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Sequence

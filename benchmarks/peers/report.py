@@ -1,7 +1,5 @@
 """Turn a comparison's samples into CSV figures, and the CSV into tables."""
 
-from __future__ import annotations
-
 from benchmarks.peers.comparison import EXTRA, MISSING, ORJSON, SEED, Samples
 from benchmarks.peers.systems import (
     BASELINES,

@@ -1,7 +1,5 @@
 """The spelling of a rule for each peer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

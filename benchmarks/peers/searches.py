@@ -1,7 +1,5 @@
 """The marketplace's searches in the comparison. A rule is one condition, whose constant is the `Search`."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Start a private server that ends with the benchmark."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import subprocess

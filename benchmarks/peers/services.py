@@ -4,8 +4,6 @@ NATS does not match on content. For requests it therefore gets a responder with 
 each event has a topic, which is the subject in NATS and an equality in the cluster.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

@@ -1,7 +1,5 @@
 """What `services` asks of a server, and how a cluster does it."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What `alternatives` asks of a server that holds saved searches, and how a cluster does it."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The compared systems and the configuration that each peer gets on each workload."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Price alerts in a cluster, beside the sorted thresholds that a site would write itself."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import multiprocessing

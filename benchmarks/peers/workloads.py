@@ -1,7 +1,5 @@
 """The comparison's workloads. Changing the order of random draws changes the rules and events."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import re

@@ -4,8 +4,6 @@ A virtual machine's disk can stall every writer for 100 ms. A separate process t
 syncs one page in the same folder, which is the minimum cost of a commit to the change log.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Times small durable writes outside a cluster, to tell the disk's pauses from the cluster's."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Publish batches on a fixed schedule, whether or not earlier ones have been answered."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections import deque

@@ -5,8 +5,6 @@ ms and records how late it is. Probes use real-time priority if permitted, other
 the cluster's.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

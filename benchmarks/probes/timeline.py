@@ -1,7 +1,5 @@
 """Follow a running cluster second by second."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Plot the phases of a run one after another, with the tuner's builds marked. Needs matplotlib."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@
 A page marks each generated block with a pair of comments. `BLOCKS` defines their contents.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

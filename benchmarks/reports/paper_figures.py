@@ -1,7 +1,5 @@
 """Tables of the papers' matchers, claims and verdicts, for ``docs/papers.md``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 

@@ -3,8 +3,6 @@
 python -m benchmarks.reports.paper_plots
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Draws the figures of ``make peers`` as a chart: ``python -m benchmarks.reports.peers_chart``."""
 
-from __future__ import annotations
-
 from matplotlib.figure import Figure
 
 from benchmarks.peers import report

@@ -1,7 +1,5 @@
 """The sentences on speed and size in the README and the manual, from recorded results."""
 
-from __future__ import annotations
-
 import math
 
 from benchmarks.peers import alternatives, report, ticks

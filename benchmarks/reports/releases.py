@@ -3,8 +3,6 @@
 The versions are kept in a file, so that the tables can be generated without the git history.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tomllib

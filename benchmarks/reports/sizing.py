@@ -1,7 +1,5 @@
 """The formulas of docs/operations/sizing.md, and its example from recorded results."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Render recorded benchmark results as Markdown tables."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass

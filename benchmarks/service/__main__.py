@@ -7,8 +7,6 @@ and --edits are per second, and --timeout is the clients' ``timeout_s``. benchma
 matches, restarts, and saves old keys again.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

@@ -1,7 +1,5 @@
 """How much a site can take, and for how long. It is run like `phases`, and uses only the public API."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from itertools import count, islice

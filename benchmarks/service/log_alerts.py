@@ -1,7 +1,5 @@
 """Alerts on log lines: a service, an environment, a lowest level, and a text or pattern in the message."""
 
-from __future__ import annotations
-
 import fnmatch
 import re
 from random import Random

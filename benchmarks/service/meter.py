@@ -1,7 +1,5 @@
 """Watches a cluster from outside: CPU time by kind of process, memory, ``/dev/shm`` and disk."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

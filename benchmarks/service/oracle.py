@@ -1,7 +1,5 @@
 """The right answers, from the users' forms and without any code of the product."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterable
 

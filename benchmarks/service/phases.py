@@ -1,7 +1,5 @@
 """One run of one site, through the public API. It reads a JSON `TrafficPlan` and writes a line per phase."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import json

@@ -1,7 +1,5 @@
 """Simple rules: a product that is in stock at or below a price, perhaps only new or only in some shops."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any, NamedTuple
 

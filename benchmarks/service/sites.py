@@ -1,7 +1,5 @@
 """The measured sites, and what the benchmark needs to know of each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Turns the phases of a site's runs into the recorded figures."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -5,8 +5,6 @@ tenant does each of the `OPERATIONS`, at a usual size and ten times that.
 Extra memory is the peak of the coordinator's resident size, less that before the operation's first round.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import multiprocessing

@@ -4,8 +4,6 @@ A thread sends the requests of three tabs (overview, live tail and tuner) at the
 is left out, since the browser need not be on the cluster's host.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import threading

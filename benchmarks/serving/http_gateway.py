@@ -4,8 +4,6 @@ Run ``python -m benchmarks.serving.http_gateway [rate|stalled]``. Both clients s
 NDJSON, one call at a time, and end with a list of ids for each event.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import time

@@ -4,8 +4,6 @@
 cluster with those beside each input. ``memory`` follows the coordinator over refusals and reconnects.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import random

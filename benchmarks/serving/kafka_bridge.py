@@ -4,8 +4,6 @@ Both use the same client properties and batches of 1,000. The clock runs from th
 until everything is acknowledged and committed. The topics are not deleted, so use a disposable broker.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import statistics

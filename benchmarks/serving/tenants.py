@@ -4,8 +4,6 @@ Each variant is a cluster with one worker and the SERVICE rules. Variants take t
 flight, and every event's match count is checked.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """Standalone engines matching the same batches in parallel: the baseline for Spark jobs."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@
 Imports what a worker imports, maps the layout, takes the kernels from the cache and matches a small file.
 """
 
-from __future__ import annotations
-
 import importlib
 import subprocess
 import sys

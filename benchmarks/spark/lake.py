@@ -6,8 +6,6 @@ Bare engines get Arrow tables or NDJSON from memory and discard their matches. S
 files. Every file has the same events under new ids, and every result is checked against a plain evaluator.
 """
 
-from __future__ import annotations
-
 import functools
 import multiprocessing
 import tracemalloc

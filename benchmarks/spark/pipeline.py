@@ -8,8 +8,6 @@ single engine, and that engine against brute force on the first events. Session 
 first task's cost is reported separately.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Iterator

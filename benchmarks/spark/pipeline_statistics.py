@@ -3,8 +3,6 @@
 The Parquet files are cached in the work folder. Every count is checked against NumPy on regenerated events.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

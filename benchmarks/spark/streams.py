@@ -6,8 +6,6 @@ each with a `clear_when`. `edits` follows a cluster. `keys` compares a keyed str
 in each micro-batch.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import tempfile

@@ -1,7 +1,5 @@
 """Workloads of JSON events, with rules as lists of conditions that can be spelled for any matcher."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """W0 and SERVICE as conditions and dictionaries, converted from the arrays that their generators make."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Callable

@@ -5,8 +5,6 @@ other 16, and every second replacement wants one of two popular values on both f
 uniform until the skew, after which they have only those values there.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.papers.common.workloads import draw

@@ -3,8 +3,6 @@
 Both ``benchmarks.service`` and ``benchmarks.peers`` draw from here.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from random import Random

@@ -1,7 +1,5 @@
 """NESTED: audit records with arrays of objects. Changing the order of random draws changes the workload."""
 
-from __future__ import annotations
-
 import json
 import time
 import uuid

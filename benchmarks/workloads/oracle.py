@@ -1,7 +1,5 @@
 """A plain evaluator of the benchmark's rules that shares no code with the systems it checks."""
 
-from __future__ import annotations
-
 import fnmatch
 import functools
 import itertools

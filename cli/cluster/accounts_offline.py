@@ -1,7 +1,5 @@
 """Account calls on the data directory of a stopped cluster, so that its TCP port need never be open."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """``doctor``: check the machine's prerequisites without starting a cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

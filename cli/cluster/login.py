@@ -1,7 +1,5 @@
 """``login``: access to the HTTP gateway for the cluster's owner."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """``precompile``: compile the kernels ahead of their first use."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The one-screen summary of ``status``."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -3,8 +3,6 @@
 matplotlib is imported lazily with the Agg backend, so no display is needed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any

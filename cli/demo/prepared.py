@@ -3,8 +3,6 @@
 The job runs in a subprocess, so that its JVM has exited before the cluster starts.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

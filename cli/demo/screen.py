@@ -1,7 +1,5 @@
 """The demo's terminal output: numbered, timed steps."""
 
-from __future__ import annotations
-
 import textwrap
 import time
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ There are three seeded checks: sampled flights against sampled alerts, the same 
 reported for them, and a few flights against all alerts. Each task returns the pairs that differ.
 """
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 import signal

@@ -4,8 +4,6 @@ Ids, rules, events and file names can contain characters that a terminal obeys, 
 writing, or that begin a line which looks like one of ours.
 """
 
-from __future__ import annotations
-
 import re
 
 import click

@@ -1,7 +1,5 @@
 """Format microsecond timestamps as RFC 3339."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``pipeline`` command group."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

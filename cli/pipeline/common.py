@@ -1,7 +1,5 @@
 """The Spark session and reject reporting shared by the ``pipeline`` commands."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

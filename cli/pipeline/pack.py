@@ -1,7 +1,5 @@
 """``pipeline pack``: one archive with all that Spark's executors need."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

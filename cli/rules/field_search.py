@@ -1,7 +1,5 @@
 """Finds out whether any event has a field that the rules read. If none has, "no match" proves nothing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Explains why subscriptions matched nothing, or compared dates wrongly, in a run of ``match``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One run of ``match``: reads the logs, reports detections, and accounts for what was not checked."""
 
-from __future__ import annotations
-
 import gc
 from bisect import bisect_left
 from collections import Counter

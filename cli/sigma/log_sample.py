@@ -1,7 +1,5 @@
 """Samples log events for the cost estimates of a Sigma dry run."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from pathlib import Path

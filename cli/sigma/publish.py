@@ -1,7 +1,5 @@
 """Prepares log lines for ``publish --sigma``, and warns if they were not understood."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """The files that hold accounts, quotas and the cluster's own CURVE key."""
 
-from __future__ import annotations
-
 import zlib
 from pathlib import Path
 from typing import Annotated

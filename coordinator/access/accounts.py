@@ -4,8 +4,6 @@ The requester generates the secrets and sends only a public key and a hash. So t
 them, and a resent request is recognised by its hash.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Logs operator actions and denials."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import Counter

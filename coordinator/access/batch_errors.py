@@ -1,7 +1,5 @@
 """Removes from a batch's error what an account that is confined to one owner may not see."""
 
-from __future__ import annotations
-
 import logging
 
 from pubsub_cluster.base.deadline import DEADLINE_REMEDY

@@ -4,8 +4,6 @@ Each request and each notification is checked against the current accounts, so a
 rights of open connections. The right to publish is cached until the accounts change.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Enforces each tenant's quotas. A refused request changes nothing."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, OrderedDict
 from collections.abc import Callable

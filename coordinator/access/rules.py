@@ -1,7 +1,5 @@
 """Who sends a request, and the rules that requests declare for their senders."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.errors import CallerError, ForbiddenError

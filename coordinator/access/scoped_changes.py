@@ -1,7 +1,5 @@
 """Stages subscription changes within their sender's tenant, owner and quotas."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -5,8 +5,6 @@ key of an existing account is written to the file first. The other order would e
 successor cannot be written. After a crash in between, the next start gives the account another key.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """Ties each webhook to the account that set it up, so that it does not outlast that account's rights."""
 
-from __future__ import annotations
-
 import logging
 from functools import partial
 

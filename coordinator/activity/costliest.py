@@ -1,7 +1,5 @@
 """Combines the workers' measurements into the status's list of the costliest subscriptions."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter, defaultdict
 from typing import Any

@@ -1,7 +1,5 @@
 """Remembers the envelopes that publishers have reported as matched unopened, for the status."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

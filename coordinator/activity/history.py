@@ -1,7 +1,5 @@
 """Throughput and latency for each of the last seconds."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

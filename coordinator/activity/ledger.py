@@ -4,8 +4,6 @@
 sees one that lacks an answered batch.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Tells whether the coordinator's single thread limits the cluster's throughput."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable

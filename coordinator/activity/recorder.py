@@ -4,8 +4,6 @@ The whole cluster's history is always recorded. A named tenant's history, and an
 request for them and are dropped when the requests stop, so they cost nothing while nobody looks.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """A few of one tenant's events per second, with their matches."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Times the turns of the coordinator's loop. Every client waits while one runs."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ validation. In a *dense* batch every column has one number per event, so any byt
 checked, and several such batches can be coalesced into one chunk.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Sequence
 from typing import Any

@@ -5,8 +5,6 @@ The work for each match should stay out of the coordinator's single thread where
 (`shm.buffers.results`). Only the reply's header is made here.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Sequence

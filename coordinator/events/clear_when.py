@@ -5,8 +5,6 @@ event, and a million such rules would all match. It is tested only on the events
 key and do not match themselves. The publication waits for that test.
 """
 
-from __future__ import annotations
-
 import copy
 import time
 import weakref

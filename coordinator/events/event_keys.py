@@ -1,7 +1,5 @@
 """Reads the keys and the order of a batch's events in steps, so that the loop goes on."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import tzinfo

@@ -1,7 +1,5 @@
 """Tells a retried batch from another batch that reuses its id."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Sequence
 

@@ -5,8 +5,6 @@ payload. The workers validate the events themselves. A publisher tends to repeat
 batches, so both are checked once and then remembered.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.errors import ProtocolError

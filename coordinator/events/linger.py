@@ -12,8 +12,6 @@ caller that uses several clients in turn does not wait for itself. Each wait low
 in a *loop*, so that waits only for other loops, and not for one that sometimes comes back by chance.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence

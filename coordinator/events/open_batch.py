@@ -5,8 +5,6 @@ epoch, because its result names rows by number, and a compaction renumbers them.
 that the worker wrote, and the views of it that only some callers need are made on demand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, TypeAlias
 

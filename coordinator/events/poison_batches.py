@@ -1,7 +1,5 @@
 """Saves batches that crash workers to the data directory, for diagnosis."""
 
-from __future__ import annotations
-
 import logging
 
 import orjson

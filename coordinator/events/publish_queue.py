@@ -14,8 +14,6 @@ individually, ahead of newer requests.
 Without coalescing, a stream of single events takes 2.8 times as long.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections import OrderedDict, deque

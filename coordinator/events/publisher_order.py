@@ -10,8 +10,6 @@ accepted, never for a client, and an idle publisher needs neither a timer nor an
 would need both, because a client may give up a batch.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

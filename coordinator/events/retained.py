@@ -6,8 +6,6 @@ is durable and all earlier batches are forwarded; only its own reply waits. If t
 are counted as lost and pending queries get an error.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections import deque

@@ -3,8 +3,6 @@
 A million price alerts have a million conditions, but these differ only in their thresholds.
 """
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

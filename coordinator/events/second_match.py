@@ -5,8 +5,6 @@ valid. So the first match only validates. The second runs in the tenant's task q
 and nothing else can change the watched values before the publication is recorded.
 """
 
-from __future__ import annotations
-
 import copy
 import time
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The `account` request, and the status of one tenant."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass
 from typing import Any

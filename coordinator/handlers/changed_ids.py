@@ -5,8 +5,6 @@ open, a version identifies a state. After a restart the log may be an older copy
 row at the cursor must then be the same.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import re

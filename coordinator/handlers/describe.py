@@ -5,8 +5,6 @@ Pages are small enough to block the event loop for only a few milliseconds, and 
 is stable across updates, epochs and restarts.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The `erase` request, which removes all that the queues have of an owner whose subscriptions are gone."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The `explain` request: what each named queue would do with an event, for one subscription."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable, Sequence
 from itertools import chain, islice

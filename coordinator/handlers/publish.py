@@ -9,8 +9,6 @@ A retry of a finished request gets the cached reply. `submit` accepts a request,
 workers, and `done` takes their matches. `_deliver` has the rest of its way, in order.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

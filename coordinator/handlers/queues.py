@@ -5,8 +5,6 @@ that may go through a whole backlog runs in steps, so that other clients are ser
 is sent when the last step is done.
 """
 
-from __future__ import annotations
-
 import copy
 import hashlib
 import logging

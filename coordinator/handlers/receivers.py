@@ -1,7 +1,5 @@
 """Requests about durable receivers, and their status."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any

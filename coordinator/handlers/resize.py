@@ -1,7 +1,5 @@
 """The `resize` request: change the number of workers in a running cluster."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.coordinator.config import WORKERS_MAX
 from pubsub_cluster.coordinator.resources import Resources

@@ -5,8 +5,6 @@ rebuild. It is persisted and then sent to every component. Processes handle mess
 accepted after the reply is validated against the new schema.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import orjson

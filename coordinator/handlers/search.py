@@ -4,8 +4,6 @@ There is no text index. A step reads a bounded number of rows, so it blocks the 
 the client decides how far to go.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Any

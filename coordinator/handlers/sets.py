@@ -1,7 +1,5 @@
 """The `sets` request: the named sets of a tenant, or the members of one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

@@ -1,7 +1,5 @@
 """The `stats` request: counters per subscription, owner and multicast group since start-up."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

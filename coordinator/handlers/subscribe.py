@@ -5,8 +5,6 @@ first looks the request id up in the reply cache. It passes a new request to `Ch
 commits and applies the changes, and then calls back with the answer.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The actions of ``pubsub-cluster tune``."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

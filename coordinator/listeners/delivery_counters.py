@@ -5,8 +5,6 @@ array operations. When a number is reused, the previous owner's counters move to
 name.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ and the next delivered one carries the drop count. Notifications for durable rec
 (`coordinator.queues.service`).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from typing import Any, TypeAlias

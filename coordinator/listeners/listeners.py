@@ -11,8 +11,6 @@ reconnects learns how many it has missed.
 The *stream* of all owners of a tenant is registered like one more owner, under a name that no client can use.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field

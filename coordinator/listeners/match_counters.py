@@ -5,8 +5,6 @@ subscription is no longer counted once that many newer ones have been created. O
 The handles that a recovery has skipped do not count as subscriptions.
 """
 
-from __future__ import annotations
-
 import mmap
 from collections.abc import Callable
 from dataclasses import dataclass, field

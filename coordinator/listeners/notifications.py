@@ -5,8 +5,6 @@ publication can have millions of matches, so the notifications are kept as array
 without a Python object for each.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property

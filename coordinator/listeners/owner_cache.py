@@ -1,7 +1,5 @@
 """Remembers a number for each owner that has matched, at a cost that does not depend on the others."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Iterable
 

@@ -4,8 +4,6 @@ A *run* is the notifications of one owner in a publication. The arrays of all pu
 that each further connection costs only a few slices.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Turns grouped matches into the rows of a block (`protocol.blocks`), a column at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import accumulate
 

@@ -4,8 +4,6 @@ The stream is rate-limited, since most events of a busy cluster may be unmatched
 and counted, and sequence numbers expose the gaps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Adds checksums to the JSON files that an earlier release, or an operator, wrote without one."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from pathlib import Path

@@ -3,8 +3,6 @@
 It changes nothing, so it can run beside the coordinator.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections.abc import Callable, Iterator

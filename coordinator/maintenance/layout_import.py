@@ -7,8 +7,6 @@ changed, its layout serves as the first generation.
 The data directory records its source folder, so restarting with the same settings is idempotent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

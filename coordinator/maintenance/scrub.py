@@ -4,8 +4,6 @@ A scrub needs no list of the erased owners, which would itself keep their names.
 empty file, whose time is that of the first erasure since the last scrub. It also fits on a full disk.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

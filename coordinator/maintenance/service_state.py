@@ -4,8 +4,6 @@ It is one column of the file. Releases that do not know the column ignore it, so
 subscriptions. Definitions and accounts keep the encoding in which the data directory stores them.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from pathlib import Path

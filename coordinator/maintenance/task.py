@@ -1,7 +1,5 @@
 """The message that describes a job to the storage maintenance process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds the queues and durable receivers that are heading for refusing publishers, for the health verdict."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

@@ -5,8 +5,6 @@ deduplication. Null resets a setting. A webhook's URL and header values are cred
 so a caller cannot be expected to know them, and must not be able to send them elsewhere.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -3,8 +3,6 @@
 Their handlers check rights, and reply once a change is stored.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from typing import Any

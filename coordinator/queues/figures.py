@@ -1,7 +1,5 @@
 """Describes named queues for ``queue get``, ``queue list`` and ``status``. No secret appears here."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from typing import Any

@@ -15,8 +15,6 @@ To add a request, follow `Search`, or `Forget` for a request that changes someth
    the turns' bounds, and the simulation, fail until they send it too.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.requests import (
     connection,

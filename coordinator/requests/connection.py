@@ -1,7 +1,5 @@
 """Requests that any client may send about its own connection."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pubsub_cluster.coordinator.access import rules

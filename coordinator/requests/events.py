@@ -1,7 +1,5 @@
 """Requests that publish events, keep a publisher's place in its source, or show recent events."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

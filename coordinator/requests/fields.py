@@ -9,8 +9,6 @@ A field has one of three forms:
 msgspec's own validation cannot replace the checks: their codes, `seen` and `limit` are released.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple, get_args
 

@@ -1,7 +1,5 @@
 """Requests for the cluster's state and counters."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from pubsub_cluster.base.errors import ProtocolError

@@ -1,7 +1,5 @@
 """Requests of live listeners and durable receivers."""
 
-from __future__ import annotations
-
 import time
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Requests that change or maintain the whole cluster."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Annotated, Any
 

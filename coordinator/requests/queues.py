@@ -1,7 +1,5 @@
 """Requests about named queues. Only the cluster's owner may give them a `tenant`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Any
 

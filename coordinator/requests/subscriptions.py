@@ -1,7 +1,5 @@
 """Requests that change or read subscriptions and their sets."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from pubsub_cluster.base.limits import INT64_MAX

@@ -5,8 +5,6 @@ a task queue of its own, and the task queues are served round-robin. Urgent task
 back, go ahead of all task queues.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 

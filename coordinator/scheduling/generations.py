@@ -5,8 +5,6 @@ to it, and the old generation is unlinked only after its last batch. This part o
 only as a reference count on each generation.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Sequence
 from dataclasses import dataclass, field

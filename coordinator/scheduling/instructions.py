@@ -4,8 +4,6 @@ The scheduler does no I/O itself. The coordinator carries these instructions out
 instead, without any process or socket.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeAlias
 

@@ -21,8 +21,6 @@ because one slow worker would then stall a batch while another is idle. The inva
   bound to it. A catalogue segment is unlinked with its last generation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 
 import msgspec

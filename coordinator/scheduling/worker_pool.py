@@ -5,8 +5,6 @@ matches. Replicas can be added or removed in place. Changing the shard count cre
 active when all its workers are ready. The old pool stops after finishing the batches that are bound to it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 

@@ -8,8 +8,6 @@ stored row count would also reveal missing rows, but every commit and every comp
 it.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import uuid
 import zlib

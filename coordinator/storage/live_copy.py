@@ -5,8 +5,6 @@ copied in short transactions, which let the writer's checkpoints proceed, and th
 Rows never pass through Python, which would wait for the GIL after each.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from bisect import bisect_left
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ never deleted before the changes it cancels. Callers must stop at the oldest sna
 every later change.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from array import array

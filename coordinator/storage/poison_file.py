@@ -1,7 +1,5 @@
 """The file of a batch that crashed workers: one line of JSON, then the batch's buffers."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Sequence
 from pathlib import Path

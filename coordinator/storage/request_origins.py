@@ -5,8 +5,6 @@ client retries and the reply is reconstructed from the log. Successful results f
 only errors are stored in addition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

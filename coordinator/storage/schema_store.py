@@ -4,8 +4,6 @@ The stored schema is used when none is given or when it extends the given one. A
 while subscriptions created under the stored one exist.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import orjson

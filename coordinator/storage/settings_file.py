@@ -4,8 +4,6 @@ They have their own file because the event loop writes them and must not wait fo
 because they do not belong in backups.
 """
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Counts and logs a store's failed writes and damaged records, for the cluster's status."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -3,8 +3,6 @@
 That is done once, in slices, right after a start. A row that is needed before its turn is read at once.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from itertools import compress, islice

@@ -3,8 +3,6 @@
 A subscription may name only queues that exist and accept its owner, and such a queue must stay so.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from functools import cache

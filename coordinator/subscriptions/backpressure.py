@@ -5,8 +5,6 @@ machine. The share follows the latency of publications instead: it halves after 
 grows slowly otherwise. Late is relative to the usual latency, which depends on the publishers' batches.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

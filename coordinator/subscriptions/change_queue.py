@@ -9,8 +9,6 @@ An `apply` request is one group. While it is staged, other requests wait and no 
 A large one is applied in steps that become visible together, and other requests wait for that as well.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import math

@@ -5,8 +5,6 @@ process works ahead of the poll loop, which compiles whatever is not ready when 
 frozen or dead process only costs speed. It is used only for rules that get no `NumberedForm`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 A thread would not do: parsing and RE2's compiler both hold the interpreter lock.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import os

@@ -1,7 +1,5 @@
 """What keyed digests and alarms need to know about the subscriptions."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import secrets

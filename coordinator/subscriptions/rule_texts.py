@@ -4,8 +4,6 @@ An update makes a new catalogue row, so a row's version names the change that ha
 the change log, a group of changes at a time, and are cached. The metadata of a live row is in memory.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections import OrderedDict
 from collections.abc import Container, Iterator

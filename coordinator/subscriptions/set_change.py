@@ -9,8 +9,6 @@ passes. But a refused set must not leave its predicates in the catalogue. If the
 a quota does, the set is therefore staged as a *rehearsal* and discarded before anything is stored.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ An entry is *prepared* beside other requests, so that it can later be staged in 
 be prepared, or whose subscription has changed since, is staged by itself, and only that can refuse it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias

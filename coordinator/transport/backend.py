@@ -4,8 +4,6 @@ A child's socket identity includes its pid, so messages from a dead predecessor 
 detected through descriptors in the same poller as the sockets.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import Container, Iterator

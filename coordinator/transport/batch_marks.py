@@ -7,8 +7,6 @@ A retry over HTTP has a new request id, so its batch id is marked instead. A cal
 other events, and that mark therefore includes a hash of the content.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Hashable
 from typing import TypeAlias

@@ -8,8 +8,6 @@ Publications and changes of subscriptions use `reply_cache` instead, which also 
 to a ``receive`` is not kept, because its lease may end: `Consumers` makes it again.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass

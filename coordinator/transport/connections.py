@@ -5,8 +5,6 @@ after the requests of the next connection, and so undo them. A client therefore 
 `hello`, and its requests are taken only from the newest.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ with ROUTER_MANDATORY, ZeroMQ reports an unreachable or slow peer as an error. A
 counted, and `hello` tells the client. The client's retry is served from the reply cache, or else recomputed.
 """
 
-from __future__ import annotations
-
 import errno
 import time
 from collections.abc import Callable, Iterator, Sequence

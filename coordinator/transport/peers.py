@@ -3,8 +3,6 @@
 Listeners and deferred replies are keyed by identity, so each stays tied to the credential that asked for it.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.protocol.access import TENANT_FRAME, TOKEN_FRAME, token_hash
 from pubsub_cluster.protocol.messages import Buffer
 

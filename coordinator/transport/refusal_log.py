@@ -1,7 +1,5 @@
 """Rate-limited summaries of refused input, so that a faulty client cannot flood the log."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import Counter

@@ -5,8 +5,6 @@ either kind, which is bounded by count and size, and evicts the oldest replies f
 batch's reply within a second, so `batch_marks` remembers for much longer that the batch has notified.
 """
 
-from __future__ import annotations
-
 import enum
 import zlib
 from collections.abc import Mapping, Sequence

@@ -7,8 +7,6 @@ With fewer peers, tracking is sparser.
 Half of the total limit is reserved for peers with a small backlog, so slow peers cannot starve them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Protocol

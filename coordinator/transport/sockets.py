@@ -3,8 +3,6 @@
 Callers check `readable` first, because the exception from an empty socket costs more than a receive.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import zmq

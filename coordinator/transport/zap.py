@@ -1,7 +1,5 @@
 """Answers libzmq's question whether a CURVE key may connect (ZAP, https://rfc.zeromq.org/spec/27/)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import zmq

@@ -11,8 +11,6 @@ A failure or crash loses only the copy: the old catalogue is complete until the 
 from the change log.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import threading

@@ -3,8 +3,6 @@
 It uses the work that workers count, not their time, so a busy machine does not look like drift.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 DRIFT_FACTOR = 2.0

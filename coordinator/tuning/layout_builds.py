@@ -6,8 +6,6 @@ build is due. A finished layout goes to the scheduler, which binds batches to it
 it.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -4,8 +4,6 @@ Workers occasionally sample a few events and count probes, clusters and candidat
 shards and weighted by the tuner's cost constants, these give an observed cost to compare with the estimate.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

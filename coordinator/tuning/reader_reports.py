@@ -3,8 +3,6 @@
 The socket is read only when the tuner wants a sample. Meanwhile it fills up, and readers drop their reports.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from typing import TypeAlias

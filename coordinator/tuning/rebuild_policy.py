@@ -11,8 +11,6 @@ A bulk load gets a build at each doubling even if no event comes. Otherwise the 
 its worker or `SharedIndex` indexes a much larger delta.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tuning settings that an operator can change while the cluster runs."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import asdict, dataclass
 from pathlib import Path

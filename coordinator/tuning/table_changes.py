@@ -4,8 +4,6 @@ Only the dynamic algorithm decides table by table. The comparison also finds wha
 changed, even if the tuner has restarted and knows no earlier tables.
 """
 
-from __future__ import annotations
-
 from typing import Any, TypeAlias
 
 from pubsub_cluster.tuner.messages import CREATED, REMOVED

@@ -4,8 +4,6 @@ The tuner borrows slab chunks to sample events and builds one generation at a ti
 reclaimed, partial segments are removed and it is restarted. The active generation is unaffected.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

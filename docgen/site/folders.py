@@ -1,7 +1,5 @@
 """Offer a linked folder as a zip file. Sphinx itself copies only single files into the site."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Make the navigation from the tables under "All pages" in the index, so that no page has Sphinx's syntax."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

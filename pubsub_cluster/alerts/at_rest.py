@@ -5,8 +5,6 @@ the other thresholds are already reported, and stay so. This module only saves t
 it leaves out no alert.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import NamedTuple
 

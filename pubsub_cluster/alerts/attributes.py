@@ -5,8 +5,6 @@ read as rules read them. Where possible, only the members that can hold the valu
 cost of decoding whole events.
 """
 
-from __future__ import annotations
-
 import functools
 import operator
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

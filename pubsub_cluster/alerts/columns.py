@@ -4,8 +4,6 @@ One event may concern a million alerts, which is too many for a Python object ea
 to find the alerts that have equal states, so that the rule is applied to each distinct state only once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -8,8 +8,6 @@ Take the rule ``celsius > 8`` with ``clear_when celsius < 6``, and the readings 
 is a match, a question about 7, 5 and 4, and another match. The answer is that 5 clears.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ A value is a string, a number or a Boolean, alone or as the only value of an arr
 same key, but not "07". A date or time is its ISO text. The hashes are stored, so they must not change.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import re

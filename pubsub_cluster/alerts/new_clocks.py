@@ -5,8 +5,6 @@ stragglers may come an hour apart. So a run needs both a length and a duration. 
 includes its key's newest rank, so that any newer event ends it without a write.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.alerts.columns import Mask

@@ -5,8 +5,6 @@ a blank alert, so all newcomers of a queue fare alike. The first is their *model
 decision. Most matches of a marketplace are newcomers, and `copying` would sort them to find that out.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_KEY, counts_by_queue

@@ -7,8 +7,6 @@ A number that looks like a time since 2001 is also compared, to the second, with
 Scales and ranks are stored, so their meaning must not change.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from bisect import bisect_left

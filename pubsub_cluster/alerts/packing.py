@@ -5,8 +5,6 @@ one event and queue differ only in their rules and in the low bits of their sequ
 which stores the other fields once. A pack has either no alarms, or only alarms with the same note.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from itertools import count as count_up

@@ -4,8 +4,6 @@ The settings are also offered as columns, so that NumPy can select among the ale
 Alerts may outlast their queue, so a deleted queue has a policy too, which remembers nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

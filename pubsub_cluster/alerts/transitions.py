@@ -12,8 +12,6 @@ An alert is *normal*, *pending* (it matches, but must wait) or *reported*. With 
     10:03:00  MISS   reported -> normal    CLEAR, if the queue has notify_cleared
 """
 
-from __future__ import annotations
-
 from enum import IntEnum, auto
 from typing import Any, NamedTuple, assert_never
 

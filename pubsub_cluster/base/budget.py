@@ -7,8 +7,6 @@ Parsers report work before they do it, and the budget that runs them refuses the
 Outside `Budget.run` nothing is counted, so stored subscriptions always load.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable

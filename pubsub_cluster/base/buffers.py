@@ -1,7 +1,5 @@
 """Frees the spare room behind encoded JSON."""
 
-from __future__ import annotations
-
 
 def trimmed(data: bytes | bytearray | memoryview) -> bytes:
     """Return a copy that takes no more memory than its length.

@@ -1,7 +1,5 @@
 """Pauses the garbage collector, but only in our own processes: an application's threads all share it."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 from collections.abc import Iterator

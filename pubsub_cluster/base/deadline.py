@@ -4,8 +4,6 @@ Call `check_deadline` before each step whose cost depends on users' input. The t
 `language.strings.match` compiles for MATCHES and LIKE already do. It does nothing outside a `Watch`.
 """
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable

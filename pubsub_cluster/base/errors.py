@@ -5,8 +5,6 @@ cross processes as dictionaries (`to_dict`, `error_from_dict`) and can be pickle
 distinguishes an invalid request from a cluster failure.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 from typing import Any, ClassVar, Self

@@ -5,8 +5,6 @@ libraries themselves. The tables repeat ``pyproject.toml``, because an uninstall
 Spark executor have no package metadata; a test compares them.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import shlex
 import shutil

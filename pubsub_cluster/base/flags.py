@@ -1,7 +1,5 @@
 """Boolean options that were given as text, as from an environment variable."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.errors import CallerError
 
 _FALSE, _TRUE = ("false", "f", "no", "n", "off", "0", ""), ("true", "t", "yes", "y", "on", "1")

@@ -3,8 +3,6 @@
 Small batches find the caches cold, so NumPy's Python wrappers such as `np.diff` cost more than their work.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

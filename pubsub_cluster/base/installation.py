@@ -1,7 +1,5 @@
 """Tells whether the package's files are still those that this process started with."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterable

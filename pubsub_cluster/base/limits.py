@@ -1,7 +1,5 @@
 """Limits on expressions, events and batches. Exceeding one is reported as an error."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from pubsub_cluster.base.errors import LimitError

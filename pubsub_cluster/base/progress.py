@@ -1,7 +1,5 @@
 """Progress of the long steps of a start: lines for the log, and signs of life for the waiting process."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import time

@@ -1,7 +1,5 @@
 """A cache of the latest entries, in which one busy party cannot push out those of the others."""
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Hashable
 from dataclasses import dataclass, field

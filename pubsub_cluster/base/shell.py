@@ -1,7 +1,5 @@
 """Quotes users' text in the commands that messages suggest."""
 
-from __future__ import annotations
-
 import shlex
 
 

@@ -1,7 +1,5 @@
 """A dictionary that grows without a long pause. Python resizes its own in one step."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, MutableMapping
 from itertools import chain, islice, repeat
 from operator import contains

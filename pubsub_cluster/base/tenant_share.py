@@ -1,7 +1,5 @@
 """Keeps one tenant, or one owner's accounts, from taking all slots under a cluster-wide limit."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 

@@ -5,8 +5,6 @@ prefix, so every stored format carries tenants without a field for them. A named
 get an equality on a reserved attribute, which workers set on each event.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """Python warnings for problems that would otherwise look like "no match"."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import warnings

@@ -5,8 +5,6 @@ NaN and infinities into ``null``, which is valid only outside expressions, so an
 ``null`` takes a slower path that checks it.
 """
 
-from __future__ import annotations
-
 import enum
 import json
 import re

@@ -5,8 +5,6 @@ one frame, because a further frame would cost more than the copy. The cluster's 
 before sending, because its socket silently drops a message that is too large.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias

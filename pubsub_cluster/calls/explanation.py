@@ -5,8 +5,6 @@ the reasons outside the expression, such as a pause or a validity window. `Engin
 same type.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from pubsub_cluster.base.limits import Limits

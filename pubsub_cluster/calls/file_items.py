@@ -4,8 +4,6 @@
 so that a skipped or damaged file does not cause its rules to be removed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -4,8 +4,6 @@ Both need only the expression and the event, so a consumer can call them without
 and events are cached, so that repeated calls need not parse them again.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterable, Iterator

@@ -5,8 +5,6 @@ event i are ``handles[offsets[i]:offsets[i + 1]]``, in ascending order. Nothing 
 the caller asks for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache

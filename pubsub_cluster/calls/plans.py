@@ -3,8 +3,6 @@
 The cluster stores a digest with each member, so an unchanged rule is neither sent nor compiled.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections import Counter

@@ -1,7 +1,5 @@
 """The part of an explanation that says what a cluster's queues would do with the event."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any

@@ -5,8 +5,6 @@ after a part of it has taken effect, so its exception carries the results up to 
 only once for each kind of finding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ never split, because each of them is one atomic batch. An event that is too larg
 alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any

@@ -4,8 +4,6 @@ Such a number is valid and means a time in 1970, so rules would miss it without 
 value of each attribute is looked at, so the check soon costs nothing.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.user_warnings import EventValueWarning, warn

@@ -1,7 +1,5 @@
 """Lets clients that were never closed finish publishing when the interpreter exits."""
 
-from __future__ import annotations
-
 import atexit
 import logging
 import os

@@ -4,8 +4,6 @@ The calls in `operations.calls` are written once, as coroutines. With a blocking
 so a single step runs each to completion without an event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Coroutine, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any

@@ -1,7 +1,5 @@
 """Splits subscription changes into pipelined, idempotent requests."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence

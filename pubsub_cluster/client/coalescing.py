@@ -8,8 +8,6 @@ batches that the cluster has refused in order to keep them behind the rejected b
 Without this module, a list of W0 column batches takes 1.6 times as long at 100 events each, and 1.1 at 1,000.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import aclosing

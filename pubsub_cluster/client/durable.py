@@ -5,8 +5,6 @@ notifications are resent after a reconnect or restart. The client deduplicates t
 republished events by (publisher, batch id, event index) and content.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

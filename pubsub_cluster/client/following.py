@@ -1,7 +1,5 @@
 """What streams and bridges ask of a cluster to keep up with it. Internal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

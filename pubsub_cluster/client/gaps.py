@@ -7,8 +7,6 @@ lost. Multicast records that come as messages take another connection, so the ``
 connection too. Time decides only when to ask.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Notifications, one per event and owner, and their decoding."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterable, Mapping

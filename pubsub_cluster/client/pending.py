@@ -4,8 +4,6 @@ There is no background thread. A blocking client reads replies during any call t
 `Client.receive` or `Pending.result`; an asyncio client reads them in its event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import Any, Self
 

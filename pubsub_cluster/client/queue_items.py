@@ -1,7 +1,5 @@
 """The notifications that a queue hands out, and their decoding."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from operator import attrgetter
 from types import MappingProxyType

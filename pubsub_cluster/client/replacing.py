@@ -1,7 +1,5 @@
 """Creates subscriptions, or replaces those whose id exists. The cluster has no request that does both."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence, Set
 from typing import Any
 

@@ -1,7 +1,5 @@
 """When a failed delivery is tried again, by a webhook and by `queue_consume`."""
 
-from __future__ import annotations
-
 import random
 
 DELAYS_S = (5, 30, 120, 300, 900, 1_800, 3_600, 7_200, 14_400, 18_000, 18_000, 21_600)

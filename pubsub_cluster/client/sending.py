@@ -12,8 +12,6 @@ Ctrl-C may raise at any call. So events move from waiting to in flight to finish
 between them, and `advance` continues from any of these states.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

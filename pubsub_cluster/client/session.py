@@ -7,8 +7,6 @@ All waiting happens in `_pump` and `pause`. Here they block, so the coroutines n
 can run them directly. `aio` overrides both for asyncio.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -7,8 +7,6 @@ While events of `send` are unconfirmed, a thread of the session waits like any o
 if the application makes no further call. It leaves notification and `on_answer` callbacks to the application.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import threading

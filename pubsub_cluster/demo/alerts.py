@@ -8,8 +8,6 @@ The output is determined by the flights, count and seed. The alert kinds are wei
 give 20 to 50 matches per flight.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 

@@ -8,8 +8,6 @@ String columns stay dictionary-encoded, so joins and batches are array gathers t
 strings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path

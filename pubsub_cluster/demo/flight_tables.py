@@ -4,8 +4,6 @@ The package's files are located by path because importing it needs pandas and pk
 Spark job share these definitions, so this module does not depend on Spark.
 """
 
-from __future__ import annotations
-
 import importlib.util
 from pathlib import Path
 

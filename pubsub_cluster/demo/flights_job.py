@@ -7,8 +7,6 @@ it, or a row that it is joined with, has an invalid value.
 The events equal those of the demo (`demo.dataset`); `event_id` increases in file order.
 """
 
-from __future__ import annotations
-
 import csv
 import shutil
 import uuid

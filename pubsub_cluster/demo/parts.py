@@ -4,8 +4,6 @@ An alert is a conjunction of parts. Parts are cached and shared, so 200,000 aler
 One function produces both expression and description, which keeps them consistent.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any, NamedTuple
 

@@ -7,8 +7,6 @@ Start with `engine`, which puts one lock around the subscriptions (`table`) and 
 matches in the caller's process too, but against the subscriptions of a running cluster.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.calls.explanation import Explanation
 from pubsub_cluster.embedded.engine import Engine
 from pubsub_cluster.embedded.results import Subscribed

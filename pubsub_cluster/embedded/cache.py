@@ -4,8 +4,6 @@ The expressions stay the source of truth. A cache is used only by the code that 
 to migrate, and a corrected compiler takes effect at the next load.
 """
 
-from __future__ import annotations
-
 import importlib
 import logging
 import re

@@ -1,7 +1,5 @@
 """Copies an engine's live rows while changes go on, with the copy and cutover that a cluster uses."""
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

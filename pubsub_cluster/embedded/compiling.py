@@ -3,8 +3,6 @@
 A thread would compete with the caller for the interpreter lock, and would end with a short script.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import subprocess

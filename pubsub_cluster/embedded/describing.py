@@ -1,7 +1,5 @@
 """Describes an engine's subscriptions."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The public methods of `Engine`, which take turns under its lock."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

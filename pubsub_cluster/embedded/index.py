@@ -1,7 +1,5 @@
 """Matching with the compiled kernels, over a layout that is rebuilt when the policy says so."""
 
-from __future__ import annotations
-
 import logging
 import time
 import weakref

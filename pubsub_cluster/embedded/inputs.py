@@ -1,7 +1,5 @@
 """Converts the arguments of `Engine` and `SharedIndex` to what the registry and the matchers read."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, TypeAlias

@@ -3,8 +3,6 @@
 Without this module, a program with 100 rules and 10 events takes 2.2 times the CPU time.
 """
 
-from __future__ import annotations
-
 import time
 
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice

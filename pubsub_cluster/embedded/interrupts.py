@@ -1,7 +1,5 @@
 """Keeps Ctrl-C from leaving a change half applied: in a notebook, the engine is used again afterwards."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import threading

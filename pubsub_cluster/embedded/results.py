@@ -1,7 +1,5 @@
 """Result types that only `Engine` returns."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.language.lint.findings import Finding, findings_from_json

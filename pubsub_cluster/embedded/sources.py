@@ -1,7 +1,5 @@
 """Expressions as they were written, by catalogue row; compressed, because matching never reads them."""
 
-from __future__ import annotations
-
 import itertools
 import zlib
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The subscriptions of an engine: a private catalogue that grows and compacts itself."""
 
-from __future__ import annotations
-
 import dataclasses
 import weakref
 from collections.abc import Callable, Sequence

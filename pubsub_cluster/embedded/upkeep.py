@@ -7,8 +7,6 @@ callers could keep the thread out for ever, and a forked child has no such threa
 A thread is enough, because most of a build's time is spent in NumPy, which releases the interpreter lock.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import threading

@@ -4,8 +4,6 @@ Two *probes* are matched beside the rules. They are written to hold on the excep
 log they cost nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

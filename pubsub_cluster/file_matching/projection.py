@@ -14,8 +14,6 @@ ANY ATTRIBUTE predicates read every field. A literal prefilter on the raw line
 Without this module, `match` takes twice the CPU time on the public Windows logs.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

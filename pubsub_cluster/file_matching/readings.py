@@ -1,7 +1,5 @@
 """Finds the readings of cells that some rules compare, so that a reader need not produce the others."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping
 
 from pubsub_cluster.language.cells import ALL_READINGS, KIND_OF, KINDS, NUMBER, Further

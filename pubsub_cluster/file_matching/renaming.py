@@ -1,7 +1,5 @@
 """Renames attributes of a nested event and keeps its objects and arrays."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Per-rule detection totals for the summary table."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.file_matching.rules import BookRule, level_rank

@@ -3,8 +3,6 @@
 A `RuleBook` holds only one kind, because Sigma rules need normalised events and subscriptions do not.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import zipfile

@@ -5,8 +5,6 @@ event must have the rule's channel and event id, and must contain a text that th
 second condition, `match` takes 1.2 to 1.5 times the CPU time on small Windows logs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from functools import cached_property, lru_cache

@@ -3,8 +3,6 @@
 Without this module, `match` takes 3.5 times the CPU time on a log of 300 events.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 

@@ -5,8 +5,6 @@ client with the caller's token. The gateway's own client has every right, so it 
 request. Run as a command, this module prints the OpenAPI document.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

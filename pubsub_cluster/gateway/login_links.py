@@ -4,8 +4,6 @@ A pending link is an empty file in the private data directory, named by the hash
 cluster's owner can make one, it survives restarts, and deleting the file redeems it atomically.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

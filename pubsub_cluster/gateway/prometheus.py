@@ -9,8 +9,6 @@ in seconds or bytes. A name that ends in ``_total`` makes a counter. The gateway
 `gateway.http.metrics`, and their labels must never contain a client's text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import accumulate
 from typing import Any, NamedTuple

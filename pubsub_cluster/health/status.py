@@ -4,8 +4,6 @@ An incident, such as a dropped notification, counts only for `RECENT_S`. A clust
 therefore becomes healthy again by itself.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta

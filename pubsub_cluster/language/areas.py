@@ -8,8 +8,6 @@ further west. The boxes in their headers end at the meridian. A header without p
 records a kind of `Skipped` part in the place of `is_hole`.
 """
 
-from __future__ import annotations
-
 import enum
 import struct
 from collections.abc import Collection, Iterator, Sequence

@@ -5,8 +5,6 @@ term is rounded. Two arrays are compared without trying every pair, so the time 
 not with their product.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 import sys

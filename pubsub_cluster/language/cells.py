@@ -8,8 +8,6 @@ No name stands for a reading, so nothing that a publisher calls a member can act
 value of its own in MessagePack (`pack`), and has `Further` columns in a table. JSON has no cells.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import compress
 from typing import Any, Final, NamedTuple, Self

@@ -1,7 +1,5 @@
 """Recognises dates that are not written like 2026-01-31, and finds their `strptime` format."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from datetime import datetime

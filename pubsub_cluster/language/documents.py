@@ -8,8 +8,6 @@ The decoder is msgspec, because orjson silently turns 2^64 into a float, and the
 accepts ``1e400``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds the events of a small batch that satisfy one predicate, as a set of bits (`form_set`)."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ A node is a canonical value, a `Cell`, None, a list of nodes, or an object. Dott
 object maps each key to a list of *members*: ``{"a.b": 1, "a": {"b": 2}}`` has two at ``a.b``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property, partial
 from typing import Any, TypeAlias

@@ -5,8 +5,6 @@ Paths that join to the same name form one multi-valued attribute. A value that i
 is outside its domain raises `EventError`; nothing is coerced or truncated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import date, time, timedelta
 from itertools import repeat

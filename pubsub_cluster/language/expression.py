@@ -9,8 +9,6 @@ well-formed trees, and `syntax.wellformed` checks those built by hand. Checks th
 `compiler.normalise`.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator
 from dataclasses import dataclass, field, fields, replace

@@ -5,8 +5,6 @@ The set of each distinct predicate is found once, among the distinct values of i
 needs a certain value or word is filed under it, so that a few events do not have to visit every clause.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, reduce

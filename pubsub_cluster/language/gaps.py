@@ -9,8 +9,6 @@ The remainder depends on how a rule is grouped. With only ``c`` true and ``b`` f
 normal form is *plain*: one clause without negations or a check.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 from collections.abc import Callable, Iterable

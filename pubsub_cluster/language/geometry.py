@@ -1,7 +1,5 @@
 """Distances on a sphere of the earth's mean radius, and bounding boxes of circles and areas."""
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple, assert_never
 

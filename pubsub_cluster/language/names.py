@@ -1,7 +1,5 @@
 """Checks the names of attributes, owners and subscriptions. It is cheap to import, unlike `values`."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.errors import CallerError, ExpressionError, LimitError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.tenants import unqualified

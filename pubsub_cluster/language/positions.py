@@ -1,7 +1,5 @@
 """Syntax errors that point at a position in a text."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from pubsub_cluster.base.errors import TextSyntaxError

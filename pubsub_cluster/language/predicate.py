@@ -11,8 +11,6 @@ Value kinds and constants
     (`language.readings`): microseconds, days, or numbers that text may spell.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import NamedTuple, TypeAlias
 

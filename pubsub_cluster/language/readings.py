@@ -8,8 +8,6 @@ attribute*, which is added to events only if a rule needs it. Its name is not va
 no rule can have it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -15,8 +15,6 @@ the wire, to the end of `Change` for the stored formats, and to `SubscriptionIte
 and invalid values to ``tests/support/subscription_items.py``, which are tried on every interface.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from numbers import Integral

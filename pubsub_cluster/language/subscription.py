@@ -7,8 +7,6 @@ decline is parsed and goes to the general compiler (`compiler.normalise`).
 the subscriptions of other tenants.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cached_property
 from typing import Any

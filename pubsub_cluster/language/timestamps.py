@@ -5,8 +5,6 @@ Spark all use it or its twins. It takes ISO 8601 dates and times as the common l
 dates are left out, and so is a zone's name without an offset, because such names are ambiguous.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import re

@@ -11,8 +11,6 @@ An event may hold a *wide* integer, one beyond 64 bits. It gets the key of the n
 value travels beside the keys (`RawBatch.wide`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from enum import Enum

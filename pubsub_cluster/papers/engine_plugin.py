@@ -6,8 +6,6 @@ filter (`workers.matching.visibility`). Rows are loaded as Python objects, so th
 of thousands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any

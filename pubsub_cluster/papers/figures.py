@@ -1,7 +1,5 @@
 """The registry of all experiments."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pubsub_cluster.papers.common.experiments.mechanisms import check_mechanisms

@@ -1,7 +1,5 @@
 """All matchers, by name."""
 
-from __future__ import annotations
-
 from numbers import Integral, Real
 
 from pubsub_cluster.base.errors import CallerError

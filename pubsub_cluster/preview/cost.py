@@ -1,7 +1,5 @@
 """Estimates the cost of subscriptions with the tuner's model, on a sample of events."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

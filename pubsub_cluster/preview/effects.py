@@ -1,7 +1,5 @@
 """Counts the events that subscriptions gain and lose by a change."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Notices circles and areas that events are in only with their latitude and longitude exchanged."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

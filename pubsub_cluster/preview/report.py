@@ -1,7 +1,5 @@
 """The result of a preview, as an object, as JSON and as text."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests subscriptions on events without kernels, in one pass."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Sequence
 from itertools import islice

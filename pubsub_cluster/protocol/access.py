@@ -4,8 +4,6 @@ Such a frame precedes the magic of every message. A login at the start would not
 reconnects silently and sends what it has queued, which would then run with the owner's rights.
 """
 
-from __future__ import annotations
-
 import enum
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """The forms of the ids that clients make: a random prefix and a count."""
 
-from __future__ import annotations
-
 import re
 
 HTTP_PUBLISHER = "http:"  # and `Caller.sender`

@@ -1,7 +1,5 @@
 """Notifications in bulk, as they are stored and sent: MessagePack, with each event's JSON once."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from operator import attrgetter
 from typing import TypeAlias

@@ -4,8 +4,6 @@ Expressions stay undecoded. A request with an unusual item falls back to `messag
 reports malformed requests. Item values are validated later, when each item is processed.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Keeps a webhook's URL and header values out of the errors about a file, which end up in build logs."""
 
-from __future__ import annotations
-
 import re
 
 _MENTION = re.compile(r'webhook|"(url|headers)"', re.IGNORECASE)

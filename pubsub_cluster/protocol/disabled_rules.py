@@ -1,7 +1,5 @@
 """A disabled rule of an AWS export matches nothing, so it must not make a load or a check fail."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The values of the option ``envelope``, and the warning for an envelope that is matched unopened."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pubsub_cluster.base.errors import CallerError

@@ -4,8 +4,6 @@ A message is a list of frames: the magic ``PSC1``, a JSON header object, then ra
 describes. A malformed message raises `ProtocolError`. Each request is declared in `coordinator.requests`.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Collection, Mapping, Sequence
 from typing import Annotated, Any, Literal, NamedTuple, TypeAlias

@@ -11,8 +11,6 @@ and ignores the rest. The shared-memory ring and PUB/SUB use the same bytes. Int
     in a ring: frame | record | padding to a multiple of eight bytes
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Per-message overhead dominates for small messages, so those ready for the same c
 headers in a list, buffers in one frame. Clients opt in to multipart replies in ``hello``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Literal
 

@@ -5,8 +5,6 @@ arrays, and so runs no Python code for each notification; the client makes the o
 rows as the outbox has stored them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import accumulate, pairwise
 from typing import Annotated, NamedTuple

@@ -15,8 +15,6 @@ setting, follow ``cooldown_s``:
    ``tests/support/outbox_driver.py`` runs queues without a cluster.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import re

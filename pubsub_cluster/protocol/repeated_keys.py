@@ -3,8 +3,6 @@
 Repeats within an expression are left alone: in an EventBridge pattern, the last value counts by definition.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """The fields and buffers of the `apply` request."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

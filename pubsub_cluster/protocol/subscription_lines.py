@@ -3,8 +3,6 @@
 `read_item` lists the accepted forms. Expressions are validated later, when they are subscribed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Mapping

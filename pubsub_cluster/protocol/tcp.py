@@ -1,7 +1,5 @@
 """The TCP options of both ends of a connection."""
 
-from __future__ import annotations
-
 from typing import Any
 
 KEEPALIVE_IDLE_S = 60

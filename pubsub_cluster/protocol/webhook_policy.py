@@ -3,8 +3,6 @@
 Errors never quote a URL or a header's value, because both may hold credentials.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network

@@ -3,8 +3,6 @@
 The standard library reads their headers without a limit, and takes some damage for the end of the archive.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import io

@@ -5,8 +5,6 @@ without a Python object for each event. It also keeps each record's file and lin
 later can still name its place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import compress

@@ -1,7 +1,5 @@
 """The names of a file's columns. Every event repeats them, so without limits a small file could be huge."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pubsub_cluster.base.errors import EventError

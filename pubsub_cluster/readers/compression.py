@@ -4,8 +4,6 @@ Compressed data is a series of members (Zstandard calls them frames, bzip2 and x
 open even if it is empty, so a limit on the unpacked size alone does not limit the work.
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 import zlib

@@ -5,8 +5,6 @@ disk under its own name, so an archive cannot overwrite a file. A file that cann
 the next file is still read.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

@@ -3,8 +3,6 @@
 `csv.Sniffer` is not used because title rows and decimal commas mislead it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re

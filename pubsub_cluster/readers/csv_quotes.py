@@ -4,8 +4,6 @@ A file does not say how its writer escapes quotes. With the wrong style, or with
 rows can silently become one. This module notices such rows, and looks for another style that explains them.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import re
 from collections.abc import Iterable, Iterator

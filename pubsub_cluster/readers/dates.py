@@ -4,8 +4,6 @@ Only the formats that the user gave are tried, because a text such as 01/02/2026
 the month. If no value fits them, the user gets a note.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime

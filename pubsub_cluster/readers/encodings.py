@@ -1,7 +1,5 @@
 """Text is UTF-8, unless a byte order mark or the option ``encoding`` says otherwise. Nothing is guessed."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Iterable, Iterator

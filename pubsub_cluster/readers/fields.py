@@ -4,8 +4,6 @@ The cells of tables are converted while they are read; this module gives other f
 also inspects a file's first events, and tells the user about dates and names that rules would miss.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import suppress

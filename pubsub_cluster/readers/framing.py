@@ -4,8 +4,6 @@ Framing is recognised by content, because the content type is unreliable: ``curl
 form that carries no JSON becomes an event with the form's own fields.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any

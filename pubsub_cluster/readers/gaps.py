@@ -4,8 +4,6 @@
 Each sign therefore gives an `Incomplete` note, which stops it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

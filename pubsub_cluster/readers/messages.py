@@ -4,8 +4,6 @@ A message is unpacked, freed of its framing and split into documents, and then i
 JSON needs none of these steps, so callers first ask `is_plain` and pass such a message on unchanged.
 """
 
-from __future__ import annotations
-
 import codecs
 import io
 import re

@@ -1,7 +1,5 @@
 """Tells the user about names that differ only in case from those that subscriptions use."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from pubsub_cluster.base.shell import shell_word

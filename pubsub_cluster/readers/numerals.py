@@ -4,8 +4,6 @@ A numeral such as ``1,234`` has two readings, so it cannot be decided alone. `de
 chooses the decimal mark that most of the unambiguous numbers use.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import unicodedata

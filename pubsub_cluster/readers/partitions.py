@@ -4,8 +4,6 @@ Spark jobs use these types too, because Spark's own guess turns the postcode 012
 leaves booleans as text.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from datetime import date, datetime

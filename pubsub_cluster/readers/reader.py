@@ -5,8 +5,6 @@ yields blocks of records. It streams, so its memory does not grow with the input
 to callbacks, so the caller decides whether one bad line ends the run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import warnings

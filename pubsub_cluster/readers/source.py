@@ -5,8 +5,6 @@ into blocks and reports bad records. A format therefore only has to parse, and n
 come from a file, an archive or a pipe.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ therefore keeps those bytes for the later read. If a format needs random access,
 temporary file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

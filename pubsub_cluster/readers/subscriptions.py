@@ -5,8 +5,6 @@ encodings. It yields items as `Client.subscribe_many` takes them. It also record
 `apply` must not remove a rule merely because its file could not be read.
 """
 
-from __future__ import annotations
-
 import io
 import itertools
 import re

@@ -1,7 +1,5 @@
 """The usual spellings of true and false in databases' exports, and in spreadsheets of several languages."""
 
-from __future__ import annotations
-
 _TRUE = (
     "true t yes y on 1 1.0 1,0 wahr ja vrai oui verdadero sí si vero sì verdadeiro sim waar sant sann sand "
     "tosi prawda tak pravda igaz doğru истина да"

@@ -1,7 +1,5 @@
 """Upper bounds on the catalogue space of a set's changes, which is reserved before they are committed."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 

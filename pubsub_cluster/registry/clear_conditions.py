@@ -4,8 +4,6 @@ A condition has no catalogue row, so it is compiled only for its errors and warn
 same one, and pay for it once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The non-decreasing clock used to evaluate validity windows."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

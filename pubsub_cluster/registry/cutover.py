@@ -1,7 +1,5 @@
 """Carries what the registry knows of each row to a compacted copy, so that it is ready at the switch."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8

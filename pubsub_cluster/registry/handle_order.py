@@ -4,8 +4,6 @@ A compacted catalogue is sorted by handle, and new subscriptions get increasing 
 out-of-order (*late*) rows. Those are listed separately, and the rest can be binary-searched.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 
 import numpy as np

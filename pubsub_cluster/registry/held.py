@@ -4,8 +4,6 @@ Rows and removals are kept back by `CatalogueWriter.hold`. The id index and the 
 they change step by step, and this remembers what they said before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from pubsub_cluster.base.split_dict import SplitDict

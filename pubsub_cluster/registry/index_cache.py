@@ -5,8 +5,6 @@ the file also has the catalogue as it was, and belongs to the snapshot of the sa
 it is missing, damaged or in another format, the start uses the snapshot alone and builds a layout.
 """
 
-from __future__ import annotations
-
 import logging
 import shutil
 from operator import le

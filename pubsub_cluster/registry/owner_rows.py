@@ -4,8 +4,6 @@ The owner of a row never changes, so each full block of rows is sorted by owner 
 listed. That takes 8 bytes per row.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8

@@ -1,7 +1,5 @@
 """Valid changes that wait to be staged in bulk. Their versions and new handles are not final."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import compress
 from operator import add

@@ -4,8 +4,6 @@ A change is staged on arrival (`Staging`) and *applied*, in version order, once 
 visible to batches and acknowledged. If a commit fails, `rollback` discards everything staged.
 """
 
-from __future__ import annotations
-
 import itertools
 import operator
 from collections import Counter

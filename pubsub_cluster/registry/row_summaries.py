@@ -1,7 +1,5 @@
 """What the coordinator keeps of each row's change, so that batches and edits need not read the change log."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from zlib import crc32
 

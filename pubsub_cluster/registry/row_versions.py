@@ -4,8 +4,6 @@ Rows and versions mostly advance together (after a bulk load, row n has version 
 run-length encoded in two arrays.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ subscription, so an unusable snapshot loses no data: recovery warns and falls ba
 log.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Iterator

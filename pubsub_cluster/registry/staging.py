@@ -8,8 +8,6 @@ The rows of a slice are written at once, ahead of the catalogue's counts, so app
 A set may be huge and is often staged only to be checked, so space is reserved for its rows instead.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, MutableMapping, Sequence

@@ -3,8 +3,6 @@
 An entry is named by a digest of all that it depends on: rule files, options, pySigma and this package's code.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import hashlib

@@ -5,8 +5,6 @@ on its version and on the caller's stack. This parser keeps its own stack and le
 (``selection``, ``1 of filter_*``) to pySigma.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 A decimal text is an optional minus, digits, and optionally a point and digits; leading zeros do not count.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Final
 

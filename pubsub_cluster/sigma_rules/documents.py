@@ -1,7 +1,5 @@
 """Reads size-limited YAML rule documents from files, folders and zip archives."""
 
-from __future__ import annotations
-
 import zipfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path, PurePosixPath

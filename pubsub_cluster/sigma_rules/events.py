@@ -13,8 +13,6 @@ Any faster reader must give the same guarantees:
 `with_sigma_names` comes before all of this.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -4,8 +4,6 @@ The rule's Boolean structure is preserved, except that alternative exact values 
 ``in``.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 import re

@@ -4,8 +4,6 @@ The table is data: `logsources.toml` (Windows) and `logsources_other.toml` besid
 and files of the same form that a user adds.
 """
 
-from __future__ import annotations
-
 import difflib
 import tomllib
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Sigma modifiers that the expression language does not handle directly."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple

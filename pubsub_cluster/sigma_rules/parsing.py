@@ -1,7 +1,5 @@
 """Parses rule documents with pySigma, and applies filters and processing pipelines to them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

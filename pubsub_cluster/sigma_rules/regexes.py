@@ -16,8 +16,6 @@ RE2 does not support back-references, look-around or atomic groups, so rules tha
 ``\b`` recognises only ASCII word characters.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Keeps the text of unquoted values, which YAML 1.1 would change: ``0x100`` to 256, and ``NO`` to false."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

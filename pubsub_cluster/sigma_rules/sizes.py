@@ -1,7 +1,5 @@
 """Counts what a rule expands to before it is expanded: a few modifiers or references can give billions."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

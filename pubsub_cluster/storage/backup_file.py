@@ -4,8 +4,6 @@ A new backup may replace an earlier backup, even a damaged one, or an empty file
 refused, so that a mistyped path destroys no data.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pubsub_cluster.base.errors import StoreError

@@ -7,8 +7,6 @@ Up to 0.8.0, groups had no mark. Such groups are not rewritten; their searches a
 decoded.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial

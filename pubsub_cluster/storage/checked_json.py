@@ -4,8 +4,6 @@ Damage can leave a file valid JSON with a wrong value, which only a checksum rev
 values, not their spacing or order. To edit such a file by hand, delete the checksum's member.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Any
 

@@ -4,8 +4,6 @@ The change log is the source of these details. Snapshots and layout folders stor
 a start need not read the whole log.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence

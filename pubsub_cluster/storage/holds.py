@@ -5,8 +5,6 @@ be locked exclusively. The system releases a lock when its holder dies, so a cra
 file system without locks, nothing can be held.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

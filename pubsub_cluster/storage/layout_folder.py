@@ -15,8 +15,6 @@ Writing ``current.json`` activates a generation, so readers never see an unfinis
 generations are kept, and so is any generation that a reader holds (`storage.holds`).
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

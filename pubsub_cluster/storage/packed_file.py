@@ -10,8 +10,6 @@ Data is synced incrementally; otherwise a concurrent change log commit would wai
 reach the disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

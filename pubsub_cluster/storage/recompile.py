@@ -4,8 +4,6 @@ The compiled form of rules may differ between releases, but the format of change
 release. A layout folder that another release wrote can therefore still be used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pubsub_cluster.base.progress import Progress

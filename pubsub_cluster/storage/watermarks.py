@@ -8,8 +8,6 @@ recent updates. Each watermark has two copies, written in turn and each followed
 copy survives a torn write or a flipped bit.
 """
 
-from __future__ import annotations
-
 import logging
 import mmap
 import struct

@@ -4,8 +4,6 @@ They only save time. Each process that needs a kernel compiles it if the cache l
 a child is repeated, and reported, there.
 """
 
-from __future__ import annotations
-
 import atexit
 import logging
 import os

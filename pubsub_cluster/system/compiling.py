@@ -1,7 +1,5 @@
 """What users see and can set while kernels compile: the progress on standard error, and two variables."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -6,8 +6,6 @@ makes each listener one-shot in libzmq's epoll set: it re-arms the listener to a
 accepts and closes the connection itself. Refused clients retry until their timeout.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import logging

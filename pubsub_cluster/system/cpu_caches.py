@@ -1,7 +1,5 @@
 """Detects the CPU's L2 cache size."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 CACHES = Path("/sys/devices/system/cpu/cpu0/cache")

@@ -3,8 +3,6 @@
 These dependencies may point up the layers, and an import checker cannot see them, so they are listed here.
 """
 
-from __future__ import annotations
-
 import importlib
 from types import ModuleType
 

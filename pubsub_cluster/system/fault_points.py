@@ -6,8 +6,6 @@ import. The variable names a directory in which a test arms a failpoint by creat
 SIGKILL, so it fires exactly once. See ``tests/faults/``.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import signal

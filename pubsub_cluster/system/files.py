@@ -1,7 +1,5 @@
 """What differs between the systems' files and pipes."""
 
-from __future__ import annotations
-
 import contextlib
 import getpass
 import os

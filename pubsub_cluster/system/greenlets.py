@@ -5,8 +5,6 @@ that holds one must therefore not let another greenlet run. Starting a `threadin
 does, and so does sleeping.
 """
 
-from __future__ import annotations
-
 import _thread
 import os
 import select

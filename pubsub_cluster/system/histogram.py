@@ -1,7 +1,5 @@
 """A latency histogram that is cheap enough to update for every request."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from typing import Any

@@ -4,8 +4,6 @@ A process is frozen when it neither runs nor is ready to run: it was stopped by 
 One that waits for a CPU or a disk is only slow, so a busy host causes no false alarm.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Level and format are environment variables, so child processes inherit them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

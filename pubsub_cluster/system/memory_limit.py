@@ -1,7 +1,5 @@
 """How much memory this process may use."""
 
-from __future__ import annotations
-
 import contextlib
 
 import psutil

@@ -1,7 +1,5 @@
 """What the system tells about any process."""
 
-from __future__ import annotations
-
 from pubsub_cluster.system.platforms import IS_LINUX
 
 _STATE, _START_TIME = 0, 19  # positions after the command's closing bracket, see proc(5)

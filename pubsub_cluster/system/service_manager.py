@@ -1,7 +1,5 @@
 """What systemd wants to be told: that the service is ready, and how severe each line of its log is."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -4,8 +4,6 @@ Linux shows each segment as a file. macOS cannot list or lock them, and allows n
 an empty file in ``/tmp`` has the segment's name, and the memory has a digest of it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import importlib

@@ -1,7 +1,5 @@
 """The signals that Windows lacks. This module loads before Ctrl-C is handled, so it imports little."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from types import FrameType

@@ -1,7 +1,5 @@
 """What differs between the systems' sockets."""
 
-from __future__ import annotations
-
 import _socket  # unlike `socket`, gevent leaves it alone
 import os
 import stat

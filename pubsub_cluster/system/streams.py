@@ -1,7 +1,5 @@
 """What differs between the systems' standard streams."""
 
-from __future__ import annotations
-
 import io
 import sys
 

@@ -1,7 +1,5 @@
 """Keeps root from leaving files in another user's folders, where that user could not change them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -6,8 +6,6 @@ verifies position and checksum to detect being overrun (`client.transport.ring_r
 in `protocol.multicast`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -10,8 +10,6 @@ A slot also records the current task, which identifies what a crashed worker was
     value: | slot 0 counter 0, 56 bytes of padding | slot 0 counter 1 ... | slot 1 counter 0 ...
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Sequence

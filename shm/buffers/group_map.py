@@ -1,7 +1,5 @@
 """The segment in which the tuner passes multicast groups to the coordinator."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple

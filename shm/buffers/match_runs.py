@@ -11,8 +11,6 @@ chain. A base has a random *token*, under which its reader may remember what it 
 A worker appends the runs to its result (`results`) as a *trailer*, which is a list of integer arrays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, chain, pairwise
 from typing import NamedTuple

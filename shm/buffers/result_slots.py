@@ -4,8 +4,6 @@ Each slot belongs to one worker, which writes a page, announces it in a message 
 until the coordinator has read it. A result that is larger than a slot is cut into several pages.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner

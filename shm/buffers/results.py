@@ -8,8 +8,6 @@ int64 for each: where its body starts (`TOO_LARGE` if there is none), its match 
 ids. A body holds the buffers of a publish reply, as `protocol.multipart` packs them.
 """
 
-from __future__ import annotations
-
 import struct
 
 import numpy as np

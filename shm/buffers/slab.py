@@ -12,8 +12,6 @@ first-out, so small batches use little memory.
 `SPARE_BYTES` of readable padding follow the last buffer. The rest of the chunk is for `workers.shared_scan`.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import Any, NamedTuple, overload

@@ -11,8 +11,6 @@ readers of older versions. An update removes one row and appends another.
 Start with `writer`, then read `reader`.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.shm.catalogue.codec import (
     FLAG_HAS_HI,
     FLAG_HAS_LO,

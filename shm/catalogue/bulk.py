@@ -4,8 +4,6 @@ Distinct predicates are listed once and referenced by index. Only structural con
 `NormalForm`, the caller must sort and deduplicate the literals of each clause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

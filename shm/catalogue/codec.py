@@ -6,8 +6,6 @@ A predicate on a reading is stored as one on the numbers of its hidden attribute
 index and the kernels need no kind for it. Its second attribute is the one that events have.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import lru_cache
 from typing import Any, TypeAlias

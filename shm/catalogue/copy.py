@@ -4,8 +4,6 @@ Unreferenced predicates, constants, attributes and owners are dropped; the rest 
 vectorised over blocks of rows.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

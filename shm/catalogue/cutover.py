@@ -4,8 +4,6 @@ Rows may be appended or removed while the copy (`shm.catalogue.copy`) is made. T
 interning dictionaries are transferred in short slices. The old catalogue remains writable until `finish`.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

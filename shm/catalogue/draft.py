@@ -4,8 +4,6 @@ A new rule may add predicates, constants and names as well as its row, and any o
 draft collects these additions before the writer stores them, so that a refused rule leaves nothing behind.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterator, Sequence
 from itertools import chain, groupby

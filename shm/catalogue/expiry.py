@@ -3,8 +3,6 @@
 A row is *distant* if its validity begins at or after the *horizon* of a build.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8

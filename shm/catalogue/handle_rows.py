@@ -1,7 +1,5 @@
 """Finds the row that a subscription had at some time, by the low half of its handle."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U4, U8

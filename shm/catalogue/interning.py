@@ -7,8 +7,6 @@ takes a little space. Equalities, texts and the shapes of checks must be unique,
 rules by them and handles each one in Python. Copies of lists could fill the catalogue.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from collections.abc import Iterable

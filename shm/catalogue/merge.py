@@ -3,8 +3,6 @@
 Rows are copied with array operations; each predicate of each input costs a few microseconds in Python.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import U8

@@ -4,8 +4,6 @@ A dictionary is fastest, but takes over 100 bytes per owner and is resized in on
 first owners, which in most catalogues are all. The others are in an `IdIndex`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import cached_property, partial
 from itertools import count

@@ -1,7 +1,5 @@
 """A catalogue as dense columns, for files: its live rows as `shm.catalogue.copy` leaves them."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any, Literal, NamedTuple, TypeAlias
 

@@ -4,8 +4,6 @@ Readers must stay within the `CatalogueCounts` of the message they are handling.
 unallocated, and reading them would allocate memory.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Finds out quickly that events have no gap for some rules, which is the usual case; see `language.gaps`."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ Rows and clauses are contiguous, so only start offsets are stored. Validity wind
 side table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

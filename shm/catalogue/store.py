@@ -9,8 +9,6 @@ The virtual size follows from `Limits.subscriptions_max` and the ratios below. T
 rows) are sized generously, since virtual size is free.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from operator import gt
 from typing import Any, NamedTuple

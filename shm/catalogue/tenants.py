@@ -1,7 +1,5 @@
 """Finds the tenants of catalogue rows from their owners' qualified names (`base.tenants`)."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8

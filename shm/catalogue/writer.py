@@ -10,8 +10,6 @@ changes nothing.
 Rows may be written *ahead* of their commit. They stay beyond the counts until `show` or `take_back`.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence

@@ -57,8 +57,6 @@ SPANNED it is enough that one label is at least the first and another at most th
 [1, 9] satisfy ``a >= 4 AND a < 6``.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

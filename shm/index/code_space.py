@@ -13,8 +13,6 @@ label between theirs. `build_code_spaces` numbers the constants and rewrites eac
 A negated literal is the complement of the test, missing and other kinds included.
 """
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_left
 from typing import Any, NamedTuple

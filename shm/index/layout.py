@@ -17,8 +17,6 @@ There are two access paths, both ending at sections of the blob (`shm.index.blob
 The arrays are read-only, in both private and shared memory.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

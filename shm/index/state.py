@@ -5,8 +5,6 @@ while the coordinator is frozen in a write. Both sides probe the lease between t
 names. The probes take the same lock in the kernel, which orders the two processes as a message would.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import Any, NamedTuple

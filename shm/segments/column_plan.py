@@ -1,7 +1,5 @@
 """Computes column offsets from the column table (`shm.segments.columns`) and a segment's lengths."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Mapping

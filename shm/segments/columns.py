@@ -13,8 +13,6 @@ those invalidates existing segments and stored files; descriptions can be edited
 To add a column, add a line; to add a symbol, use it.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 PAGE_SIZE_BYTES = 4096

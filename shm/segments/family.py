@@ -4,8 +4,6 @@ The creator stores the lengths after the stamp, and readers compute the same off
 has no completion flag: the creator announces it in a message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Budgets refuse expensive new subscriptions, but neither stored ones nor real rules."""
 
-from __future__ import annotations
-
 import tracemalloc
 from typing import Any
 

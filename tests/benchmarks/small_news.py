@@ -1,7 +1,5 @@
 """A stand-in for the external data of the NEWS workloads."""
 
-from __future__ import annotations
-
 import zipfile
 from pathlib import Path
 

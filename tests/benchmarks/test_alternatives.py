@@ -1,7 +1,5 @@
 """The checks and tables of the comparisons with other servers and with sorted thresholds."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 

@@ -1,7 +1,5 @@
 """The churn and restart benchmarks check their answers and report every figure that has a target."""
 
-from __future__ import annotations
-
 import os
 from contextlib import nullcontext
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The multicast benchmark: interested receivers, and message and waste ratios."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from benchmarks.papers.delivery import TARGETS, Account, Outcome, groups_of, interested, outcome

@@ -1,7 +1,5 @@
 """The disk probe, which is the control for durable changes."""
 
-from __future__ import annotations
-
 import multiprocessing
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The live drift benchmark checks each reply against the subscriptions of its version."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

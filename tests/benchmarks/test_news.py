@@ -1,7 +1,5 @@
 """The workloads of real articles, as far as they run without Java and their data."""
 
-from __future__ import annotations
-
 import shutil
 from random import Random
 

@@ -1,7 +1,5 @@
 """The comparison with other matchers, as far as it runs without Java, Go, npm and nats-server."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import itertools

@@ -1,7 +1,5 @@
 """The benchmark of whole sites: its oracles, its meter, and one small run."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

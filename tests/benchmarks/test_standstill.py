@@ -1,7 +1,5 @@
 """The stall monitor, which is the control for latency benchmarks."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

@@ -1,7 +1,5 @@
 """Items of a change are encoded to the same bytes in bulk and one by one."""
 
-from __future__ import annotations
-
 from dataclasses import astuple
 from typing import Any
 

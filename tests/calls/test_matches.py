@@ -1,7 +1,5 @@
 """Subscription ids of a reply."""
 
-from __future__ import annotations
-
 import random
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Root leaves nothing in the folders of another user's cluster, and other users are told the way in."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The command line as a whole: help, errors, exit codes, and what it does not import."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

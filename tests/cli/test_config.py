@@ -1,7 +1,5 @@
 """Settings from a file and from options."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Every command answers truly, as text and as JSON, on a cluster with a history."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

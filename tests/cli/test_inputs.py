@@ -1,7 +1,5 @@
 """All commands read the same files in the same way."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from datetime import UTC, date, datetime

@@ -1,7 +1,5 @@
 """The commands against a real cluster: one session from ``start`` to ``stop``."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

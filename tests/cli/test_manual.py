@@ -1,7 +1,5 @@
 """`manual` finds a page by its name, and by each path that a message quotes."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

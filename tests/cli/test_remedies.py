@@ -1,7 +1,5 @@
 """Following the option that a message suggests gives the right result, and no further message."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

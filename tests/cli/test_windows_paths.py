@@ -1,7 +1,5 @@
 """On Windows, the command line expands paths and nothing else."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A client and the fake cluster that it talks to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The client against a fake cluster: calls and answers."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

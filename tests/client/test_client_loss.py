@@ -1,7 +1,5 @@
 """The client when the cluster is silent, busy, restarted or gone; and its listeners."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

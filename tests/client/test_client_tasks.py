@@ -1,7 +1,5 @@
 """Maintenance tasks that a client waits for while the cluster dies."""
 
-from __future__ import annotations
-
 import itertools
 from types import SimpleNamespace
 

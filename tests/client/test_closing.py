@@ -1,7 +1,5 @@
 """A client that ends waits for its events, or says how many were not confirmed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

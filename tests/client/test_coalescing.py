@@ -1,7 +1,5 @@
 """Coalescing against a fake session: the number of batches in flight."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """A durable receiver's side: what is acknowledged and when, repeats, losses; without a cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

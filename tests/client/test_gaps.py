@@ -1,7 +1,5 @@
 """A gap is a loss only after the cluster's reply, however long that takes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

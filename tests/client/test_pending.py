@@ -1,7 +1,5 @@
 """Publishing without waiting: answers resolve as they arrive."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

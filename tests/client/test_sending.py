@@ -1,7 +1,5 @@
 """`send` and `flush`: every event is published once and in order, or reported."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

@@ -1,7 +1,5 @@
 """A caller that waits for room in a queue does not hold back the others of a shared client."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 

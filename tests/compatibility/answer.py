@@ -3,8 +3,6 @@
 It runs on releases too, so it uses only their public names.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import warnings

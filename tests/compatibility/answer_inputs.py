@@ -3,8 +3,6 @@
 Nothing here uses the package, so that a change to it cannot change the inputs.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import tomllib

@@ -10,8 +10,6 @@ expressions for the ``suite`` and optionally the ``rule``, its ``options`` and t
 suites in entries of their own, because they are skipped without the external data.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Records the formats that 0.4.0 added: alert state with timers, exact quotes, and a keyed stream."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Records what 0.5.0 added: a full backup, polygons, and the state of its queue and stream settings."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

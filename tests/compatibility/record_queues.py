@@ -1,7 +1,5 @@
 """Records a data directory with queues, a webhook and a set, and a stream's checkpoint."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import time

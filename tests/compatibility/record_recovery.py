@@ -1,7 +1,5 @@
 """Records what 0.6.0 added: a recovered cluster with suspended queues, `outage_s`, and numbers as text."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pubsub_cluster import Client, Engine

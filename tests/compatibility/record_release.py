@@ -3,8 +3,6 @@
 Put the checkout to record on ``PYTHONPATH``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

@@ -1,7 +1,5 @@
 """Records what 0.7.0 added: a weekly digest."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.compatibility import record_recovery

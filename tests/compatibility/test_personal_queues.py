@@ -1,7 +1,5 @@
 """What a queue does when it is full, where a release did not store who had put it or what they had chosen."""
 
-from __future__ import annotations
-
 import contextlib
 
 import msgspec

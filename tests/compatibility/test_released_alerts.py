@@ -1,7 +1,5 @@
 """The alert state, exact quotes and layout directories of 0.4.0 and later keep their meaning."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

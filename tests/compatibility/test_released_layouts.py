@@ -4,8 +4,6 @@ The archive has two folders built by commit 71658a7, with and without a tree. Su
 is ``x between n % 10 and n % 10 + 3 and y between n // 10 and n // 10 + 2``; handles follow the ids.
 """
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 

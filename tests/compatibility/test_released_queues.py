@@ -1,7 +1,5 @@
 """The queues, webhooks and sets of a release continue where they were."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

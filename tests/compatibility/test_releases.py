@@ -1,7 +1,5 @@
 """What a release stored opens whole."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

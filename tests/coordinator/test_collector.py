@@ -1,7 +1,5 @@
 """The schedule of the coordinator's garbage collections."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

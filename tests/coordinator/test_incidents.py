@@ -1,7 +1,5 @@
 """Losses count against the verdict for a minute, and are logged with a rate limit."""
 
-from __future__ import annotations
-
 from pubsub_cluster.coordinator.incidents import Incidents
 
 

@@ -1,7 +1,5 @@
 """Coordinator incarnations in one process: what ends them, and that they never overlap."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from pathlib import Path

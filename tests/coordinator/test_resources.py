@@ -1,7 +1,5 @@
 """A coordinator's segments and sockets, and the check that they still exist."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Request routing in the coordinator, without sockets."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

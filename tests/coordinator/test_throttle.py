@@ -1,7 +1,5 @@
 """The share of the coordinator's time that background work gets."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

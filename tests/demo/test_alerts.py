@@ -1,7 +1,5 @@
 """The demo's alerts: reproducible, valid and correctly described in English."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

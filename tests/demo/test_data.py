@@ -1,7 +1,5 @@
 """The flights of the demonstration: reading, joining, cutting into batches."""
 
-from __future__ import annotations
-
 import importlib.util
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`docs/reference/configuration.md` matches the settings, and its examples work."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The examples of the guides to `Engine` and `SharedIndex` print what their comments say."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The programs in examples/ run unchanged and give the documented results."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

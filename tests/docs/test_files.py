@@ -1,7 +1,5 @@
 """The manual's links, paths, names, commands and quoted messages exist."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from pathlib import Path

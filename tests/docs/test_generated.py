@@ -1,7 +1,5 @@
 """The benchmark tables and the Python reference are current and complete."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

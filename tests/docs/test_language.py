@@ -1,7 +1,5 @@
 """Every row of the operator table in `docs/guides/rules.md` means the same in its three forms."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

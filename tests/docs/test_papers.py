@@ -1,7 +1,5 @@
 """All claims of the papers are listed, and all experiments have a name."""
 
-from __future__ import annotations
-
 import csv
 import re
 

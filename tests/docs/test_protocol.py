@@ -1,7 +1,5 @@
 """docs/reference/protocol.md matches the code: ops, fields, error codes, limits and the example."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any, get_origin, get_type_hints

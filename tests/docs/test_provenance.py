@@ -1,7 +1,5 @@
 """Recorded figures come from clean commits in the repository's history."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

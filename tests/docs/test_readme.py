@@ -1,7 +1,5 @@
 """The examples of the README, the tutorial and the guides print what the pages say."""
 
-from __future__ import annotations
-
 import doctest
 import os
 import re

@@ -1,7 +1,5 @@
 """The truth table of `docs/semantics.md` is what the naive matcher and the engine answer."""
 
-from __future__ import annotations
-
 import json
 from itertools import takewhile
 from pathlib import Path

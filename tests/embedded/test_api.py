@@ -1,7 +1,5 @@
 """The methods of `Engine`, with kernels and without."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Builds and compactions run beside the callers, and answers do not depend on how far they have come."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import random

@@ -1,7 +1,5 @@
 """The cache in a saved engine changes only the time that loading takes."""
 
-from __future__ import annotations
-
 import random
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """A new engine answers without the compiler, and exactly as the kernels would."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

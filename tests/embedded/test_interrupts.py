@@ -1,7 +1,5 @@
 """An engine stays correct wherever a call is interrupted."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import sys

@@ -1,7 +1,5 @@
 """An engine as a Python object: forked, pickled, copied and dropped."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import gc

@@ -1,7 +1,5 @@
 """Pausing and resuming in an `Engine`."""
 
-from __future__ import annotations
-
 import pickle
 import random
 

@@ -1,7 +1,5 @@
 """Previews, the sample behind them, and the same findings as hints in `explain`."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

@@ -1,7 +1,5 @@
 """The same data gives the same answer in every input form."""
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import io

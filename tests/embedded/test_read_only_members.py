@@ -1,7 +1,5 @@
 """An update ignores read-only members only if it is a description that is sent back."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

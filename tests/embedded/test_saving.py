@@ -1,7 +1,5 @@
 """`Engine.save` and `Engine.load`."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

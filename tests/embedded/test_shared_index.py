@@ -1,7 +1,5 @@
 """`SharedIndex` against live clusters: its answers, and how it follows them."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """An engine indexes and compacts itself, and its answers stay right meanwhile, also between threads."""
 
-from __future__ import annotations
-
 import random
 import signal
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Schemathesis checks a gateway on loopback against its OpenAPI document."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

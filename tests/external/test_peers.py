@@ -1,7 +1,5 @@
 """The comparisons with Lucene Monitor and OpenSearch, which Maven fetches, and with installed servers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

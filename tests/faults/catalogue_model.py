@@ -6,8 +6,6 @@ id's last change is certain at that version, the id must match exactly as its ex
 must match as before or as after the change, and the outcome narrows the interval for later answers.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import threading

@@ -5,8 +5,6 @@ cluster. The data must be intact, or the damage refused or reported and also fou
 ``verify``. Prints the outcomes by file, and ends with status 1 after any other outcome.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import logging

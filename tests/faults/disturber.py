@@ -1,7 +1,5 @@
 """Faults other than kills, injected from a thread so that they overlap with the kills."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

@@ -3,8 +3,6 @@
 Run ``make http-faults HTTP_KILLS=50``. Clients retry as docs/guides/http.md describes.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

@@ -7,8 +7,6 @@ A retainer's death counts once the coordinator has noticed it, because events se
 too.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

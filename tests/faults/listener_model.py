@@ -1,7 +1,5 @@
 """Checks that listeners miss nothing without a report of the loss."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from queue_actors import Key

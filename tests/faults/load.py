@@ -4,8 +4,6 @@ The threads do not know of the kills. Anything that `docs/reference/protocol.md`
 violation. Answers go to the model, which compares them with the naive matcher.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sys

@@ -1,7 +1,5 @@
 """The tenant of `soak` that asks for the heaviest legal work, round after round, and checks its results."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import threading

@@ -1,7 +1,5 @@
 """The results of a fault run."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The publishers of `queue_faults`, and what kills and restarts its coordinator."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -3,8 +3,6 @@
 A notification may be delivered again, but only under its first sequence: a second one means lost alert state.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import threading

@@ -13,8 +13,6 @@ dead letter, and each owner's must first appear in the order in which they were 
 must report exactly the alarms and clearings of its readings (`queue_alarms`).
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

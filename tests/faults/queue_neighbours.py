@@ -1,7 +1,5 @@
 """The other tenants of `queue_faults`: one uses `send` over TCP, one is at its quotas, and one has alarms."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

@@ -5,8 +5,6 @@ that were acknowledged before the subscription was sent and are still valid, unl
 coordinator died in between. Then they are lost, and the loss must be reported.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -10,8 +10,6 @@ change lost or undone, a batch lost or answered differently from the naive match
 another tenant, or a process, segment or socket left behind. SIGUSR1 prints the thread stacks.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import faulthandler

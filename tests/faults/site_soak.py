@@ -8,8 +8,6 @@ The data is on a volume of the advised size, where a scrub must remove the leave
 Once the host is lost, and the site continues from a full backup that was taken under load.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import re

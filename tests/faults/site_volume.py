@@ -1,7 +1,5 @@
 """The volume of `site_soak`: twice the peak of its data directory, as the page on sizing advises."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

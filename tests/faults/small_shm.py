@@ -3,8 +3,6 @@
 Prints a word for each check that passes.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

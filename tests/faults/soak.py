@@ -5,8 +5,6 @@ restarts, and memory and disk must level off. A restart would hide a leak, so th
 in the first third of the run, and the last third is compared with the second.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

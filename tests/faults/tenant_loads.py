@@ -3,8 +3,6 @@
 All use the same ids, owners, publishers and batch ids, so whatever crosses between them is a wrong answer.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Mapping

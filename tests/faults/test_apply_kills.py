@@ -1,7 +1,5 @@
 """A coordinator that is killed during `apply` restarts with the old set or the new one."""
 
-from __future__ import annotations
-
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """The catalogue model detects lost, undone, wrong and repeated changes, and excuses only pending ones."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from catalogue_model import Answer, CatalogueModel

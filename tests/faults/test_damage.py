@@ -1,7 +1,5 @@
 """Damaged files give intact data or a reported error. `tests.faults.damage` runs the same at scale."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -4,8 +4,6 @@ Each is a clear error, nothing acknowledged is lost, and the cluster recovers wh
 file systems need the right to mount; where that is missing these tests are skipped.
 """
 
-from __future__ import annotations
-
 import ast
 import shutil
 import subprocess

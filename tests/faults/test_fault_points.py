@@ -1,7 +1,5 @@
 """Fault points do nothing without the variable, and kill once at the right place with it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Short runs that kill cluster processes under load and check every answer."""
 
-from __future__ import annotations
-
 import pytest
 from disturber import BLACK_HOLE, CONTENTION, PAUSE, RESET, STALL
 from killer import COORDINATOR, TUNER, WORKER

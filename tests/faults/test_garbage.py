@@ -1,7 +1,5 @@
 """Floods of refusals and large batches take much memory, and must be freed without a full collection."""
 
-from __future__ import annotations
-
 import os
 import signal
 

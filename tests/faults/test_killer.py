@@ -1,7 +1,5 @@
 """The killer counts every death, and a retainer's only once its coordinator has noticed it."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

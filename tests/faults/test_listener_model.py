@@ -1,7 +1,5 @@
 """The listener model finds planted errors."""
 
-from __future__ import annotations
-
 import pytest
 from listener_model import ListenerModel
 

@@ -4,8 +4,6 @@ Each peer publishes as fast as its socket takes it, small batches with many matc
 A well-behaved client publishes beside them and waits for each answer.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

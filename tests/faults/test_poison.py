@@ -1,7 +1,5 @@
 """A batch is poison only if workers died while matching it."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

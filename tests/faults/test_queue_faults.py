@@ -1,7 +1,5 @@
 """A short run of `queue_faults`, and its journal check."""
 
-from __future__ import annotations
-
 import pytest
 from queue_faults import judge, run
 

@@ -1,7 +1,5 @@
 """The retained model finds wrong events, missing events and losses that no death explains."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

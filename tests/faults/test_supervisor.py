@@ -1,7 +1,5 @@
 """``start --supervise`` restarts a killed coordinator automatically."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

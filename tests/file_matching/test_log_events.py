@@ -1,7 +1,5 @@
 """Log files as events: prefiltering, projection, line numbers, refusals and caching."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from random import Random

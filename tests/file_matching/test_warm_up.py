@@ -1,7 +1,5 @@
 """The switch from the naive matcher to the engine changes no answer."""
 
-from __future__ import annotations
-
 import pytest
 
 from pubsub_cluster.base.errors import LimitError

@@ -1,7 +1,5 @@
 """Clusters with a gateway for the HTTP tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import httpx

@@ -1,7 +1,5 @@
 """Posts that skip the framework get the same answers as those that do not."""
 
-from __future__ import annotations
-
 import httpx
 import pytest
 from fastapi import FastAPI

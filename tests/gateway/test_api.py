@@ -1,7 +1,5 @@
 """The HTTP API of a real cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The gateway refuses early, and does not spend much more on a body than its size."""
 
-from __future__ import annotations
-
 import json
 import random
 import tracemalloc

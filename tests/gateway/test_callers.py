@@ -1,7 +1,5 @@
 """The gateway's connections to the cluster: when they close, and how many a tenant may have."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

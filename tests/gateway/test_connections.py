@@ -1,7 +1,5 @@
 """HTTP framing, and the limits that httptools does not have, without a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """`cors_allow` and other OPTIONS requests. `test_admissions` covers the short path of publishing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

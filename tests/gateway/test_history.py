@@ -1,7 +1,5 @@
 """The routes that `test_replies.py` leaves out answer truly on a cluster with a history."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

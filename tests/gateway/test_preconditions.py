@@ -1,7 +1,5 @@
 """`If-Match` and `If-None-Match` on every route that changes something."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A status as metrics."""
 
-from __future__ import annotations
-
 import re
 
 from pubsub_cluster.gateway.prometheus import METRICS, WORKER_METRICS, exposition

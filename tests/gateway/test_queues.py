@@ -1,7 +1,5 @@
 """Queues over HTTP, with their metrics and the console's requests."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Real responses have exactly the members and types that the OpenAPI document gives them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Subscriptions and sets as HTTP resources: PATCH, ETags, owners and apply."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

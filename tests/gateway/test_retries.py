@@ -1,7 +1,5 @@
 """A retry with the same `Idempotency-Key` repeats nothing, and only its own sender's."""
 
-from __future__ import annotations
-
 import httpx
 import pytest
 

@@ -1,7 +1,5 @@
 """No tenant or owner takes all of the gateway's streams and waits."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """The limits on slow readers, uploads and connections, scaled down and without a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

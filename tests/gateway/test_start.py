@@ -1,7 +1,5 @@
 """`start --http`, TLS and login links."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

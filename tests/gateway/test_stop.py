@@ -1,7 +1,5 @@
 """What open requests get when the gateway stops."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The gateway's protocol in the test's own event loop, with a client that controls every byte."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

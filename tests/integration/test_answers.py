@@ -1,7 +1,5 @@
 """A live cluster of two shards passes the vectors and agrees with the naive matcher."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Regression tests for inputs and faults that crashed a cluster or failed another client's batch."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """What `backup` and `restore` do to queues and say about it. `tests/faults/` restores on a new directory."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

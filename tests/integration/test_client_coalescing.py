@@ -1,7 +1,5 @@
 """The client coalesces a list of column batches, and each is answered as if sent alone."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

@@ -3,8 +3,6 @@
 Pausing the worker makes them queue up together.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable, Iterator

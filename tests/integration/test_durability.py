@@ -1,7 +1,5 @@
 """Snapshots, backups and verification in a running cluster, and restarts from their files."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import threading

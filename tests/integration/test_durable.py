@@ -1,7 +1,5 @@
 """Durable receivers in a simulated cluster: backlogs, restores, callbacks and takeovers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Closing a durable listener acknowledges only what has been handled."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import threading

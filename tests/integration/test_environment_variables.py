@@ -1,7 +1,5 @@
 """Who follows ``PUBSUB_CLUSTER_ENDPOINT`` and ``PUBSUB_CLUSTER_CREDENTIALS``, and who never does."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

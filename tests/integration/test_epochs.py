@@ -1,7 +1,5 @@
 """Epochs in a live cluster reclaim dead rows without affecting any answer."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

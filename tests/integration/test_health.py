@@ -1,7 +1,5 @@
 """Each kind of failure changes the verdict, writes a log line and moves a metric."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import re

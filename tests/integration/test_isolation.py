@@ -1,7 +1,5 @@
 """One client's expensive input is refused or served without holding up the others."""
 
-from __future__ import annotations
-
 import os
 import random
 import resource

@@ -1,7 +1,5 @@
 """``start --layout`` fills an empty data directory from a folder, and then runs as usual."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Listening for all owners on one stream, with both clients."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from itertools import islice

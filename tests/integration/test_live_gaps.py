@@ -1,7 +1,5 @@
 """Live notifications are counted as lost only if they are."""
 
-from __future__ import annotations
-
 import itertools
 import time
 

@@ -1,7 +1,5 @@
 """Deferred predicates, computed attributes, long lists and directories, through every way of matching."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Multicast groups in a live cluster: forming, use and settings; each listener gets its own events."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Multicast records in a live cluster: every delivery method gives the same notifications, once each."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import multiprocessing

@@ -1,7 +1,5 @@
 """What operators see of a live cluster: unmatched events, and counters."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

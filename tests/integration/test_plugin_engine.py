@@ -1,7 +1,5 @@
 """A cluster whose engine is a matcher of the papers."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

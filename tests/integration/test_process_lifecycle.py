@@ -1,7 +1,5 @@
 """Cluster processes are killed, restarted, refused at start and stopped, and leave nothing behind."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

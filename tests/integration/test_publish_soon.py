@@ -1,7 +1,5 @@
 """`publish_soon` and `send` in a live cluster, with answers in separate and in shared messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A keyed queue counts one client's batches in the order sent, whatever delays or refuses them."""
 
-from __future__ import annotations
-
 import itertools
 import time
 

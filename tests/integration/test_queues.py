@@ -1,7 +1,5 @@
 """Named queues in a simulated cluster."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import shutil

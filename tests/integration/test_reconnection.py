@@ -1,7 +1,5 @@
 """Listeners, requests and credentials survive the loss of a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

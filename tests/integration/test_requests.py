@@ -1,7 +1,5 @@
 """Requests to a live cluster; bad input gets an error and does not affect other clients."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from typing import Any

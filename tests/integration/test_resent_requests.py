@@ -1,7 +1,5 @@
 """Every request that changes something outlasts a kill, and a resend after the restart has no effect."""
 
-from __future__ import annotations
-
 import itertools
 
 import orjson

@@ -1,7 +1,5 @@
 """Resizing under load: every batch is answered once and correctly, and nothing leaks."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

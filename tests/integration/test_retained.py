@@ -1,7 +1,5 @@
 """Retained events in a live cluster: the vectors, ordering and the retainer's death."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A schema with event types, extended in a running cluster and stored by it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import orjson

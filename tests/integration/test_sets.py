@@ -1,7 +1,5 @@
 """Named sets, pausing and conditional changes in a running cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

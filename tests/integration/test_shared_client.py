@@ -1,7 +1,5 @@
 """One `Client` in several threads and across a fork."""
 
-from __future__ import annotations
-
 import multiprocessing
 import queue
 import threading

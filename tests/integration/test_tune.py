@@ -1,7 +1,5 @@
 """Changing tuner settings in a running cluster."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

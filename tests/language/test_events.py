@@ -1,7 +1,5 @@
 """Events: flattening, what is refused and why, and declared domains."""
 
-from __future__ import annotations
-
 import datetime
 from typing import Any
 

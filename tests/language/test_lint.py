@@ -1,7 +1,5 @@
 """The linter finds each likely mistake on every compilation path, and nothing in sound subscriptions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A new rule that cannot mean what was typed is refused, unless it is confirmed; a stored one stays valid."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import re

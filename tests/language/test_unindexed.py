@@ -1,7 +1,5 @@
 """A subscription that is tested on every event gets a warning, on every compilation path; no other does."""
 
-from __future__ import annotations
-
 import itertools
 import warnings
 

@@ -1,7 +1,5 @@
 """Number keys order as exact numbers do; folding is one for one; names are checked."""
 
-from __future__ import annotations
-
 import sys
 from fractions import Fraction
 

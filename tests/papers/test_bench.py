@@ -1,7 +1,5 @@
 """Workloads are deterministic, baselines answer correctly, and a wrong answer stops a run."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from types import SimpleNamespace

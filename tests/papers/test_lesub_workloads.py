@@ -1,7 +1,5 @@
 """LESUB's generator: its probabilities, and the same bytes for the same seed."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.papers.common.matching.conjunctions import Comparison

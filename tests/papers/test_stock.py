@@ -1,7 +1,5 @@
 """STOCK follows the tables of RIABOV section 5 within four standard errors, and is deterministic."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 

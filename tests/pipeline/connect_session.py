@@ -3,8 +3,6 @@
 Reads a JSON list of commands, each a list of arguments; writes one of exit codes and outputs.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

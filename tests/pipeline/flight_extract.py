@@ -1,7 +1,5 @@
 """An extract of the flight files for join tests; some keys are duplicated, and the first wins."""
 
-from __future__ import annotations
-
 import shutil
 import zipfile
 from pathlib import Path

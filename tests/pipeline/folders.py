@@ -1,7 +1,5 @@
 """Layout folders for tests: made in this process from subscriptions, in one part or several."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Seeded nested, partitioned tables whose columns change from file to file, with their events."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import UTC, date, datetime

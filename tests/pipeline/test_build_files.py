@@ -1,7 +1,5 @@
 """Fragments and their merge, without Spark: the result equals a cluster's catalogue."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

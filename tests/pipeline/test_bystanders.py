@@ -1,7 +1,5 @@
 """Adding a rule never takes a match from another rule, whatever the columns hold. No JVM is started."""
 
-from __future__ import annotations
-
 import json
 import math
 from datetime import UTC, date, datetime

@@ -1,7 +1,5 @@
 """Spark gives a cluster's flight matches from tables, files and streams."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The workers' steps of group forming, on record batches without Spark, against the local algorithm."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Tables as data lakes have them give the naive matcher's answer on every route."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import shutil

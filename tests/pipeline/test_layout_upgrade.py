@@ -1,7 +1,5 @@
 """A layout folder in another release's format is recompiled from its change files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pyarrow as pa

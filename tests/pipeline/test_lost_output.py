@@ -1,7 +1,5 @@
 """Rows that do not reach the output fail the job, and replace or commit nothing."""
 
-from __future__ import annotations
-
 import datetime
 import json
 from pathlib import Path

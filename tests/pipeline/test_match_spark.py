@@ -1,7 +1,5 @@
 """Matching on Spark gives the same answers on every input route, and reports failures."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

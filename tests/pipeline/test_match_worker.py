@@ -1,7 +1,5 @@
 """Matching in a worker, without Spark, agrees with the naive matcher for all event and part formats."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Sequence

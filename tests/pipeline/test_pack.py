@@ -1,7 +1,5 @@
 """The archive of ``pipeline pack``, without the large libraries. `tests/external` uses a whole one."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

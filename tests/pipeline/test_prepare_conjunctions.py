@@ -1,7 +1,5 @@
 """Conjunctions are prepared without a tree, and come out as they would with one."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Lines as events and as subscriptions, without Spark: the same verdicts as the language's own."""
 
-from __future__ import annotations
-
 import json
 import math
 from datetime import UTC, datetime

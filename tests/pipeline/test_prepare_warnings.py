@@ -1,7 +1,5 @@
 """Preparing subscriptions and building layouts report the linter's findings."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

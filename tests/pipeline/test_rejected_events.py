@@ -1,7 +1,5 @@
 """No event is dropped without a report, and a streaming DataFrame is matched with a moving clock."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

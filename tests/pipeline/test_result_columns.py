@@ -1,7 +1,5 @@
 """Kept columns, metadata, rows per event and envelopes agree with `Engine`, from every kind of input."""
 
-from __future__ import annotations
-
 import csv
 import datetime
 import decimal

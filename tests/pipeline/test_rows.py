@@ -1,7 +1,5 @@
 """What a row means, without a JVM: Arrow values, pruning, partitions and the workers' own readers."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 

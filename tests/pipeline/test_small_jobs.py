@@ -1,7 +1,5 @@
 """A local command on little data starts its JVM with other options, unless the user has chosen some."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Each option has its effect on every source and output of a stream, or is refused or warned about."""
 
-from __future__ import annotations
-
 import csv
 import json
 import subprocess

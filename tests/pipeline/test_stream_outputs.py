@@ -1,7 +1,5 @@
 """A stream writes to a function, a table in the catalog, or a running cluster."""
 
-from __future__ import annotations
-
 import json
 import runpy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A stream runs its valid rules, reports the others once, and fails rather than lose or invent anything."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

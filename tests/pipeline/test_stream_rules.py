@@ -1,7 +1,5 @@
 """A change of the rules, or an outage of their source, costs a stream no match."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

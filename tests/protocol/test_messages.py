@@ -1,7 +1,5 @@
 """Frames of the wire protocol: round trips, and typed errors for foreign input."""
 
-from __future__ import annotations
-
 import msgspec
 import orjson
 import pytest

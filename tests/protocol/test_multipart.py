@@ -1,7 +1,5 @@
 """Several answers or requests in one message round-trip, and inconsistent ones are refused."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

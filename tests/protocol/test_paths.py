@@ -1,7 +1,5 @@
 """Socket directories are private, owned by the user and not links; socket paths fit the length limit."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

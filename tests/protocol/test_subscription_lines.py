@@ -1,7 +1,5 @@
 """Every line format of subscription files is read alike by the fast and the general path."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

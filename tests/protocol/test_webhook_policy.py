@@ -1,7 +1,5 @@
 """The webhook policy as a pure function: nothing here resolves a name or opens a connection."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

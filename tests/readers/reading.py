@@ -1,7 +1,5 @@
 """Reads bytes or paths and collects everything that the reader reports."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 import zipfile

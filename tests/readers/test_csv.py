@@ -1,7 +1,5 @@
 """CSV as spreadsheets save it."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -4,8 +4,6 @@ The exceptions are those of the guide to rule sets: text without a closing mark 
 a file without a checksum may be changed into another valid one.
 """
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io

@@ -1,7 +1,5 @@
 """Bytes that are not in the expected encoding are refused, never guessed."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Containers, encodings, JSON layouts, columnar formats and limits."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io

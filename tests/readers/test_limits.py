@@ -1,7 +1,5 @@
 """Small files cannot cost the reader much: limits on headers, fields and columns."""
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io

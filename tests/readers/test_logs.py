@@ -1,7 +1,5 @@
 """The parsers of security logs, on the details that decide whether a rule matches."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Files and Arrow tables have the named levels of a pandas index, however pandas has stored them."""
 
-from __future__ import annotations
-
 import io
 
 import pandas as pd

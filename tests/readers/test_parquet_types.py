@@ -1,7 +1,5 @@
 """Columns whose stored form is not their value are refused by name."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

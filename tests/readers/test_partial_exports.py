@@ -1,7 +1,5 @@
 """Exports that leave rules out or hide them, and plans that keep an old value."""
 
-from __future__ import annotations
-
 import io
 import json
 from typing import Any

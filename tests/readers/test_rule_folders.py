@@ -1,7 +1,5 @@
 """What the other files of a folder do to its rules."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

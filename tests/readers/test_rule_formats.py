@@ -1,7 +1,5 @@
 """Rules in YAML, CloudFormation and SAM templates, Terraform's JSON and AWS's exports."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

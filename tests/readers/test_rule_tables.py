@@ -1,7 +1,5 @@
 """Cells of a table that would drop or change a rule if they were taken for empty."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

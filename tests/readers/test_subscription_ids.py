@@ -1,7 +1,5 @@
 """Stable ids for subscriptions without one, and records that declare queues."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import shutil

@@ -1,7 +1,5 @@
 """Quotes, separators, headers and totals of tables."""
 
-from __future__ import annotations
-
 import io
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Excel workbooks as events and as subscriptions."""
 
-from __future__ import annotations
-
 import io
 import random
 import re

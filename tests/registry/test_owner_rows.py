@@ -1,7 +1,5 @@
 """The index of rows by owner agrees with a scan."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.registry import owner_rows

@@ -1,7 +1,5 @@
 """Staging, applying, rolling back and replaying changes of the catalogue."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 from typing import Any, cast

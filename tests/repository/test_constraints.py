@@ -1,7 +1,5 @@
 """constraints.txt pins every declared dependency within its range, on every supported Python."""
 
-from __future__ import annotations
-
 import itertools
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Repository conventions: allowed imports, and a package list that matches the disk."""
 
-from __future__ import annotations
-
 import ast
 import gc
 import os

@@ -1,7 +1,5 @@
 """The record that `SharedIndex` readers follow."""
 
-from __future__ import annotations
-
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.index.state import (
     IndexSegments,

@@ -4,8 +4,6 @@
 rules and events; neither rules nor events are in this repository.
 """
 
-from __future__ import annotations
-
 import json
 from functools import cache
 from pathlib import Path

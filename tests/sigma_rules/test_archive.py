@@ -1,7 +1,5 @@
 """All rules of the archive: loading, and the importer against the oracle on generated and real events."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """The rule cache returns what parsing returns, and never a stale entry."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

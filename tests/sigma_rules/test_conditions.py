@@ -1,7 +1,5 @@
 """The condition parser agrees with Python's grammar for ``not``, ``and``, ``or`` and parentheses."""
 
-from __future__ import annotations
-
 import ast
 import itertools
 

@@ -1,7 +1,5 @@
 """Every modifier, escape and trap of the contract on small rules: by hand, by the oracle, by the importer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 Nothing here is timed: unbounded work would take minutes or gigabytes and hit the test timeout.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import zipfile

@@ -1,7 +1,5 @@
 """Wildcards, regular expressions and ranges of decimal texts: generated cases against plain definitions."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Rule files: what is loaded, refused or not applicable, and what a hostile file can do."""
 
-from __future__ import annotations
-
 import time
 import zipfile
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Layout folders map back and match; damaged and foreign ones are refused."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

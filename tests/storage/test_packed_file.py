@@ -1,7 +1,5 @@
 """Packed files are synced in steps and keep their contents."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -1,7 +1,5 @@
 """Schemas, limits and generated events for batches."""
 
-from __future__ import annotations
-
 import math
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Random rules of the kinds that sites load in bulk, with the edges of each fast path among them."""
 
-from __future__ import annotations
-
 import json
 from functools import reduce
 from operator import and_, or_

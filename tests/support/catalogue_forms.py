@@ -1,7 +1,5 @@
 """Generated normal forms and their catalogue rows."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

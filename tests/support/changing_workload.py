@@ -1,7 +1,5 @@
 """A changing workload for the planner."""
 
-from __future__ import annotations
-
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.papers.common.workloads.rules import Events, matching
 from pubsub_cluster.papers.rr4089.drift_workloads import Drift

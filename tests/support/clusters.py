@@ -1,7 +1,5 @@
 """Support for tests of live clusters: adapters to the vector runner, waits with bounds."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Builds a coordinator component with only the collaborators that a test needs."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A line for each command, with what it answers on the cluster of the fixture `history`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

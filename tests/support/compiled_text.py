@@ -1,7 +1,5 @@
 """Compares the ways to compile an expression's text."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import orjson

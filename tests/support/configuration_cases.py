@@ -1,7 +1,5 @@
 """Problems for tests of the configuration, made without a catalogue: clauses over predicates by number."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL

@@ -1,7 +1,5 @@
 """Strategies of configurations for layouts of any catalogue, sensible or not."""
 
-from __future__ import annotations
-
 import numpy as np
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Cases for the cores of matchers: random conjunctions and rows, and the comparison with brute force."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

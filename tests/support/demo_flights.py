@@ -1,7 +1,5 @@
 """Invented flights of the real shape, for tests of the demonstration."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

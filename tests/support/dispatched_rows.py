@@ -1,7 +1,5 @@
 """Catalogue rows and matches for the dispatcher."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

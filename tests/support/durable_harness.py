@@ -1,7 +1,5 @@
 """Drives the durable delivery service."""
 
-from __future__ import annotations
-
 import select
 import sqlite3
 from collections import defaultdict

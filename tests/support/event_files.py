@@ -1,7 +1,5 @@
 """Writes event files for the readers."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

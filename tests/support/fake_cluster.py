@@ -4,8 +4,6 @@ By default it greets, keeps subscriptions in a dictionary, answers every batch w
 gives a request that it has seen the stored reply. A test puts a function in `script` to misbehave.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from pathlib import Path

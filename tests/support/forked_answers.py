@@ -1,7 +1,5 @@
 """Gets an answer from a child process."""
 
-from __future__ import annotations
-
 import multiprocessing
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """HTTP clients for a `Cluster(http=...)`, and a reader of Server-Sent Events."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 Import the fixture `history`, and mark the test `cluster`. Each test gets a cluster of its own.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 To cover another parser, add a row to `TARGETS`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """A stand-in for the catalogue that routing reads."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import numpy as np

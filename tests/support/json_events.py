@@ -1,7 +1,5 @@
 """Tests whether events can be written as JSON."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -3,8 +3,6 @@
 Processes that are to be killed import it, so it does without pytest.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import sqlite3

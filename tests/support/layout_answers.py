@@ -1,7 +1,5 @@
 """Matches events with a built layout."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

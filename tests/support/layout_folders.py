@@ -1,7 +1,5 @@
 """Support for tests of layout folders, built in this process with the code of the Spark tasks."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads parts of the manual's pages, for the tests that run their examples."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

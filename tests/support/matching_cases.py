@@ -5,8 +5,6 @@ the matching core. `Case` keeps a catalogue in private memory together with the 
 from.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Mapping, Sequence
 

@@ -3,8 +3,6 @@
 The builder uses each of them only where it pays, so small examples never reach them.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

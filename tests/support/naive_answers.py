@@ -1,7 +1,5 @@
 """Compares a cluster's answers with the naive matcher's."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

@@ -4,8 +4,6 @@
 subscription against all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Normalises expressions under a small schema."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.predicate import NormalForm, Predicate

@@ -1,7 +1,5 @@
 """A stand-in for the outbox's store."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox

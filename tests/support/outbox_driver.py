@@ -1,7 +1,5 @@
 """Drives a `DurableService` over a directory, without sockets or a cluster."""
 
-from __future__ import annotations
-
 import select
 import sqlite3
 import time

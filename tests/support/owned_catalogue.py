@@ -1,7 +1,5 @@
 """A catalogue in private memory whose subscriptions have owners."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A schema and column batches for payload tests, and the invariants of decoded batches."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

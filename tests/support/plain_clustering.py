@@ -1,7 +1,5 @@
 """Plain recomputation of the columns of `tuner.planner.clustering` and `tuner.planner.dynamic`."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter

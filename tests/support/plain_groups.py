@@ -4,8 +4,6 @@ A cell is (p, l): the number of its events and the set of its subscribers. A dis
 expected wastes, each rounded once, as in the implementation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 from itertools import combinations

@@ -1,7 +1,5 @@
 """A loopback TCP proxy that resets or stalls its connections, as load balancers and firewalls do."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

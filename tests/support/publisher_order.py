@@ -1,7 +1,5 @@
 """Readings and queues for tests of a publisher's order."""
 
-from __future__ import annotations
-
 import random
 from contextlib import contextmanager
 from dataclasses import replace

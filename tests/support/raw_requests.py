@@ -1,7 +1,5 @@
 """Sends requests without the client."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Creates registries and describes their content."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS

@@ -1,7 +1,5 @@
 """Runs the test vectors of retained events."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds and reads exported rule files."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

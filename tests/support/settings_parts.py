@@ -1,7 +1,5 @@
 """Stand-ins for the parts that settings act on."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

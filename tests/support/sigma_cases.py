@@ -1,7 +1,5 @@
 """Small rules for the importer's tests: a rule around a detection, and its truth by the importer's tree."""
 
-from __future__ import annotations
-
 import textwrap
 from pathlib import Path
 from typing import Any

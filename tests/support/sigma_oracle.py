@@ -4,8 +4,6 @@ It walks the parser's condition tree and looks at raw values; it shares nothing 
 table of log sources, which is data. Slow, and as plain as can be.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Iterator

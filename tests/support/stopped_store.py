@@ -1,7 +1,5 @@
 """A store whose commits the test controls."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.coordinator.storage.change_log import Committed

@@ -1,7 +1,5 @@
 """Makes stored rules that only an earlier release would have accepted."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -6,8 +6,6 @@ other kinds, that are prefixes of each other. `expressions(schema)` and `events(
 nothing that they give is refused by it, unless `events` is asked for `refusable` ones.
 """
 
-from __future__ import annotations
-
 from functools import cache, lru_cache
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Subscription lines in a comparable form."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Compares the text index with the expected bits."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind

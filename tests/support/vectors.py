@@ -6,8 +6,6 @@ Python values here, expressions are passed on as they are, because every reader 
 understands the tags.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A coordinator with accounts and webhooks."""
 
-from __future__ import annotations
-
 import time
 from types import SimpleNamespace
 

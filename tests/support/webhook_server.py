@@ -1,7 +1,5 @@
 """A loopback HTTP server that records requests and gives scripted answers."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import queue

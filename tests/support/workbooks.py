@@ -1,7 +1,5 @@
 """Builds spreadsheet files."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from collections.abc import Callable

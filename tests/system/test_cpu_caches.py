@@ -1,7 +1,5 @@
 """The size of the second-level cache, as Linux reports it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

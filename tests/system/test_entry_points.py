@@ -1,7 +1,5 @@
 """Modules that are named in strings exist."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 from pubsub_cluster.system import entry_points

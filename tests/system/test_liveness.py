@@ -1,7 +1,5 @@
 """Frozen processes are distinguished from working and idle ones."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

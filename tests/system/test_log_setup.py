@@ -1,7 +1,5 @@
 """Log levels and formats, as a child process inherits them."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

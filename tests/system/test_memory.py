@@ -1,7 +1,5 @@
 """Released memory still has its contents when it is next used."""
 
-from __future__ import annotations
-
 import gc
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Process set-up: time slices, priorities, signals and exit."""
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

@@ -1,7 +1,5 @@
 """The encoding of the standard streams."""
 
-from __future__ import annotations
-
 import io
 import sys
 

@@ -1,7 +1,5 @@
 """The layout builder: contents, determinism and the round trip through a segment."""
 
-from __future__ import annotations
-
 import uuid
 
 import numpy as np

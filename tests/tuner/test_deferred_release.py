@@ -1,7 +1,5 @@
 """The tuner holds dropped segments for a while, and then frees their pages itself."""
 
-from __future__ import annotations
-
 import math
 import os
 import time

@@ -4,8 +4,6 @@ Each shape makes rules and events from a random source and the number of rules. 
 grows with that number, so that an event has about as many matches in a small catalogue as in a large one.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import random

@@ -1,7 +1,5 @@
 """A cluster checks its own answers: correct ones pass, wrong ones raise an alarm."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

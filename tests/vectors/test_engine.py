@@ -1,7 +1,5 @@
 """The in-process engine gives the answers that are written in the vectors, before and after rebuilds."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

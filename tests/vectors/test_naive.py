@@ -1,7 +1,5 @@
 """The naive matcher gives the answers that are written in the vectors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

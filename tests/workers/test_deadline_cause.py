@@ -1,7 +1,5 @@
 """A deadline error blames the step with the most time in total, whichever one was running."""
 
-from __future__ import annotations
-
 import time
 from types import SimpleNamespace
 from typing import Any

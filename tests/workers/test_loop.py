@@ -1,7 +1,5 @@
 """The worker's loop: heartbeats, and attaching and dropping layouts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from types import SimpleNamespace

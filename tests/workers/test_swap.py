@@ -1,7 +1,5 @@
 """A swap between batches: a generation is reported as attached once its delta is ready."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace

@@ -14,8 +14,6 @@ NOT EXISTS has no slot, but a directory skips its entries at once for an event t
 ``a = 1 AND (b = 2 OR b NOT EXISTS)`` can be filed under ``b = 2``, and under ``a = 1`` with ``b NOT EXISTS``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ node are then the least `lo` and the greatest `hi` of its entries in either case
 and the intersection of negated ones. NOT EXISTS counts as the negated range of all labels.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The builder's input, which `tuner.model.work` prepares."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8

@@ -1,7 +1,5 @@
 """Estimates how often clauses and programs hold, taking their literals as independent."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Sequence

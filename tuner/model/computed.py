@@ -12,8 +12,6 @@ Either is chosen only if, on average, several candidates of each event would oth
 predicates are further necessary conditions; candidates are still confirmed by their checks.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator

@@ -4,8 +4,6 @@ Each term is one attribute. All shared parts are one more, whose values are the 
 Their predicates are numbered after those of the catalogue, and so is the default tenant's equality.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 

@@ -9,8 +9,6 @@ adjacent slices is registered in one cell; a value in slice b is looked up in ce
 slice has no cells. This is H-Tree, section 3.3, applied to labels and therefore exact.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from typing import NamedTuple

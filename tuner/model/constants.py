@@ -5,8 +5,6 @@ section formats of `shm.index.blob`. `workers.calibration.measure` measures them
 tuner need not load the matching kernels. The defaults were measured on a 2.3 GHz Xeon.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -8,8 +8,6 @@ Both terms include what no placement changes. Copies are therefore cheap while t
 of the catalogue, and worthless once an event has only a few candidates left.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -7,8 +7,6 @@ In ``service = "billing" AND message MATCHES "timeout.*db"`` the pattern is defe
 from that service. On its own, or shared by thousands of rules that many events reach, it is tested first.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Index entries before packing, and the shape codes of their residuals."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

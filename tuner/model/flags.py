@@ -6,8 +6,6 @@ flag. An attribute gets flags when an event passes few of its tests relative to 
 Ranges that most clauses have use uniform columns instead.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

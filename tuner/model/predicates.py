@@ -5,8 +5,6 @@ The order is: *points* (single labels) by attribute and label, bits, other flagg
 set can be found under each member. A point with no catalogue predicate has catalogue number -1.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

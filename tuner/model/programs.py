@@ -4,8 +4,6 @@ A step is (literal, next step if true, next step if false); `PROGRAM_HOLDS` and 
 Jumps only go forward, so each literal is evaluated at most once. Cheap, decisive operands come first.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -6,8 +6,6 @@ filter, and R, the finest cut in which the ranges still fit cells. Tables store 
 used unless the caller limits space.
 """
 
-from __future__ import annotations
-
 import itertools
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Literals are read in blocks and never copied whole, which keeps the builder's pe
 the layout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Any, NamedTuple

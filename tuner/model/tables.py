@@ -3,8 +3,6 @@
 `tuner.packing.placement` decides which clauses a table holds; keys are computed during packing.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

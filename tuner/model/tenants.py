@@ -4,8 +4,6 @@ Without it, ``status != "ok"`` is a candidate for the events of every tenant. It
 tenant's single events must then be given the tenant attribute. So a few candidates are left as they are.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8

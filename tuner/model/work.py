@@ -4,8 +4,6 @@ The first estimates show which tests to defer (`deferral`), what to compute for 
 which rows to keep from other tenants (`tenants`). The clauses are changed accordingly and numbered again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -7,8 +7,6 @@ A few thousand sampled events leave most cells empty. The n events are therefore
 weight sqrt(n) that treats attributes as independent, so that every plausible cell is grouped.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Any, NamedTuple
 

@@ -20,8 +20,6 @@ With event counts as weights, sums are exact and results deterministic. Ties go 
 the lowest number.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple, TypeAlias
 
 import numpy as np

@@ -12,8 +12,6 @@ paper's; ``quantile`` makes cells equally likely.
 Sets of cells are bitmaps in which each row starts a new word (`Grid.pack`, `Grid.unpack`).
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence

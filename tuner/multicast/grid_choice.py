@@ -6,8 +6,6 @@ attribute that lowers the mean most per doubling of the cells, until the cell li
 negligible.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -11,8 +11,6 @@ An event goes to the group of its cell, which contains every owner interested in
 memory; `pipeline.groups.job` runs the same steps on Spark.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any, NamedTuple
 

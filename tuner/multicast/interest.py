@@ -8,8 +8,6 @@ group. Literals on other attributes, patterns on unlisted strings and comparison
 assumed to hold, and validity windows are ignored. Owners are processed in blocks to bound memory.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple, TypeAlias

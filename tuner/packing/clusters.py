@@ -6,8 +6,6 @@ entries with ranges move to the leaves of search trees (`trees`). The slots' clu
 cost across partitions, the units assigned to shards.
 """
 
-from __future__ import annotations
-
 import heapq
 from typing import Any, NamedTuple
 

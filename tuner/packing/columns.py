@@ -5,8 +5,6 @@ leading run of such columns becomes uniform if that takes no more space; mixed i
 `shm.index.blob` for the format.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Lays search trees (`tuner.packing.trees`) out as directories of the blob (format: `shm.index.blob`)."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

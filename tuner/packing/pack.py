@@ -4,8 +4,6 @@ A table's area leads from a key to the sections in the blob that hold the key's 
 at a time, so that only one table's clauses are in memory.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

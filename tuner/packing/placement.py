@@ -5,8 +5,6 @@ of the copies that lists need (`tuner.model.copies`). Clauses are processed in c
 of key parts by clauses, so a table's nu is a product of rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ A section's entries have the same number of intervals, on any attributes. They a
 share attributes, and each block of eight gets a prefilter on its three most selective attributes.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

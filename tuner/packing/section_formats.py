@@ -4,8 +4,6 @@ Repeated first literals in large sections are run-length encoded when that saves
 attribute become uniform columns (`tuner.packing.columns`).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

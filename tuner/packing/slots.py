@@ -6,8 +6,6 @@ which the slots of all members point. 5,000 clauses with a list of 100,000 then 
 pointers, not 500 million entries.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

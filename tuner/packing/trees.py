@@ -6,8 +6,6 @@ into equal parts. Thresholds on one attribute thus end up sorted, and boxes tile
 together, one level at a time. `tuner.packing.directories` writes them.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Models a configuration's tables on a sample of clauses, for the greedy algorithm (RR-4089, 3.2.1)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Only a sample of the clauses is read. Without sampled events, an attribute's con
 likely and attributes independent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -4,8 +4,6 @@ The tuner implements these protocols in `clustering` and `reparation`, which exp
 matcher implements them in `papers.rr4089.algorithms.maintained`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol
 
 from pubsub_cluster.base.arrays import F8, I4, I8

@@ -9,8 +9,6 @@ Subscriptions, clusters, schemas and *patterns* (a subscription's set of ways) a
 there is no object per subscription. Indices of removed subscriptions are reused.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

@@ -11,8 +11,6 @@ Ranges on the same attributes form uniform columns, with a fixed cost per column
 Mixed intervals are evaluated until one fails: `checking` in RR-4089, section 3.1.1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

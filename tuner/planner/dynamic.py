@@ -18,8 +18,6 @@ runs it as `DynamicClustering`, and the report's matcher (`papers.rr4089.algorit
 clusters.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

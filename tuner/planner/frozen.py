@@ -1,7 +1,5 @@
 """Translates frozen tables, given by attribute name, into a layout's numbering."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pubsub_cluster.language.readings import shown_name

@@ -13,8 +13,6 @@ The loop itself is in `selection`. Sizes model the layout's hash areas, cluster 
 targets.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -11,8 +11,6 @@ Tracking is also off while tables are frozen (`tuner.planner.frozen`). Choices a
 so that they survive a new epoch.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, NamedTuple
 

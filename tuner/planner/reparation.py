@@ -8,8 +8,6 @@ Large catalogues are sampled and the sums scaled. Each subscription has dozens o
 table has thousands of subscriptions, so a sample of about 100,000 is enough.
 """
 
-from __future__ import annotations
-
 import itertools
 from functools import lru_cache
 

@@ -4,8 +4,6 @@ The tuner (`greedy`) and the report's static matcher (`papers.rr4089.algorithms.
 candidates (GA) and the cost model of their own data structure.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from abc import ABC, abstractmethod

@@ -5,8 +5,6 @@ its share of the table's overhead. A Boolean program costs the probability of it
 reaching and evaluating it. The string scan is shared by all subscriptions and is not included.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import numpy as np

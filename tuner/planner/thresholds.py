@@ -9,8 +9,6 @@ All three derive from a table's *price*: its measured lookup cost per event, in 
   next best tables. The gap to RPmin provides hysteresis.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4

@@ -5,8 +5,6 @@ most and an upper bound for patterns. How often a needle occurs is guessed from 
 corrected by the sampled strings.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Sequence

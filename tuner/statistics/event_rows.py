@@ -1,7 +1,5 @@
 """Selects and concatenates the events of decoded batches, always copying the arrays."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import numpy as np

@@ -9,8 +9,6 @@ A feed is recognised by how often each tenant, attribute and value occurs in it.
 rules name count, because no other can change the index.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

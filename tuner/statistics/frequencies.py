@@ -8,8 +8,6 @@ estimated with standard error sqrt(p (1 - p) / k).
 Spark merges partial results in any order, which rules out frequent-item and randomised quantile sketches.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections import Counter

@@ -4,8 +4,6 @@ Per-attribute arrays are concatenated in name order and indexed by `*_start` col
 format versions are refused.
 """
 
-from __future__ import annotations
-
 import io
 import itertools
 from collections.abc import Mapping, Sequence, Sized

@@ -6,8 +6,6 @@ rarest eight bytes, wherever they are: in ``/api/namespaces/billing/pods/`` both
 upper bound, so the most frequent needles are then counted exactly.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from itertools import compress

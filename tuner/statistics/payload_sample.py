@@ -1,7 +1,5 @@
 """A sample of recent events that keeps their bytes and decodes them only when a layout is built."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence

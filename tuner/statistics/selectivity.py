@@ -10,8 +10,6 @@ perfectly selective one. A tiny sample is filled up with more of the prior: rang
 equal probability, and a few values would take most of them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, deque
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Estimates the values of arithmetic terms on sampled events, in doubles and without array positions."""
 
-from __future__ import annotations
-
 import contextlib
 
 import numpy as np

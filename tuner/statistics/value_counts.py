@@ -5,8 +5,6 @@ estimate the distinct count (Bar-Yossef et al., RANDOM 2002; relative standard e
 distribution comes from the event sample (`tuner.statistics.frequencies`). Counting is vectorised.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -4,8 +4,6 @@ It runs in a separate process, because the tuner loads no kernels. Each step is 
 repetitions, to limit the effect of other load. With compiled kernels it takes less than a second.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

@@ -3,8 +3,6 @@
 The tuner starts it. It ties its lifetime to the tuner's before the slow import of Numba.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

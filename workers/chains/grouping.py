@@ -3,8 +3,6 @@
 With several shards, each passes on the chains with its matches, and the task that merges them makes the runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 import numpy as np

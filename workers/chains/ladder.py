@@ -4,8 +4,6 @@ The ladder (`kernels.chains.ladder`) is made from the catalogue alone, so it doe
 shards. It takes 12 bytes for each threshold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Any set of rows is right as a base, because the runs say how the matches differ 
 only on the task, and a worker that has lost its bases merely takes longer.
 """
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Runs the tests that kernels ask Python for, and writes their screens (`kernels.checks.questions`)."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Iterable
 from functools import lru_cache

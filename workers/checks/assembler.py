@@ -3,8 +3,6 @@
 Programs are assembled from their end: each method gets the instructions that follow, and returns its first.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import count
 from typing import Any, NamedTuple, assert_never

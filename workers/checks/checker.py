@@ -4,8 +4,6 @@ The kernel decides nearly all of them, asking Python for tests such as regular e
 The naive matcher decides the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import lru_cache, partial

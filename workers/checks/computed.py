@@ -4,8 +4,6 @@ They only select candidates, which are confirmed like any other. So a shared par
 safely be taken to hold.
 """
 
-from __future__ import annotations
-
 import math
 from functools import lru_cache
 from time import thread_time

@@ -1,7 +1,5 @@
 """The last step of matching: drops the candidates that the index could not rule out."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8

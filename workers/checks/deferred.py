@@ -1,7 +1,5 @@
 """Drops the candidates that fail a pattern or comparison which the index left for last."""
 
-from __future__ import annotations
-
 from functools import cached_property, lru_cache
 from typing import NamedTuple
 

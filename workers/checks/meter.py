@@ -1,7 +1,5 @@
 """Adds up what confirming candidates has cost, by catalogue row."""
 
-from __future__ import annotations
-
 import copy
 from functools import cached_property
 

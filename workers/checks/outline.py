@@ -3,8 +3,6 @@
 Documents are scanned a second time for it, so that catalogues without checks pay nothing.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.workers.events.batch import EventBatch

@@ -1,7 +1,5 @@
 """Progress lines on standard error while kernels compile, so that a first use does not look like a hang."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

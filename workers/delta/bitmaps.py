@@ -6,8 +6,6 @@ take the bits that a layout has computed anyway: new searches mostly have words 
 Without this module, 200 new NESTED or range rules per 10,000 events take 2.4 to 2.8 times the CPU time.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import NamedTuple, TypeAlias
 

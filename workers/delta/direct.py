@@ -7,8 +7,6 @@ give the rows to another matcher.
 Without this module, subscribing an unkeyed rule and matching one event takes 4 to 9 times the CPU time.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import cache
 from time import perf_counter_ns

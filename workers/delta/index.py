@@ -11,8 +11,6 @@ then indexes a bounded number, so that it never waits for a bulk load.
 Only this shard's rows (``row % shard_count == shard_idx``) are held. A batch's row count hides newer rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -7,8 +7,6 @@ from a sample of the rows, and again as the delta grows. The kernels are in `wor
 Without this module, 1,000 new W0 or SERVICE rules per 20,000 events take 1.3 to 1.8 times the CPU time.
 """
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Keeps the keyed delta in parts of bounded size, so that growing, pruning or rebuilding one is brief."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Matches of a batch as (event, row) pairs, in arrays that grow up to the limit of a batch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeAlias
 

@@ -4,8 +4,6 @@ This module prepares arrays and calls kernels: one for dense columns, one for sc
 decoded in Python, one per attribute and one that sorts the result by event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ are stemmed. For other events the bit stays clear, which changes no match (`need
 its own for the few equalities that it tests, so it works alike before a layout and a part of the delta.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Any, NamedTuple
 

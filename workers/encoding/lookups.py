@@ -4,8 +4,6 @@ A hash table with a long probe sequence, which crafted constants could cause, is
 The method does not affect labels, except that hashing gives all gaps the same one.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from typing import NamedTuple

@@ -5,8 +5,6 @@ source matters for the events of one tenant that satisfy one equality. Each clau
 sources, and cannot hold for an event that lacks it, whatever its text predicates say.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -8,8 +8,6 @@ In each of these forms, a batch has the hidden attributes (`language.readings`) 
 its readers need not know of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import Any

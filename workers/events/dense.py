@@ -4,8 +4,6 @@ Parsed headers are cached, because a publisher's batches are usually alike. Buff
 are read in place. Others are copied into one array, which is cheaper than wrapping each in its own.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Container, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Scanned events: their values in event order, and the conversion to values by attribute."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Without this module, `match` takes 1.5 times the CPU time on the public Windows logs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 from typing import Any, NamedTuple, Protocol

@@ -4,8 +4,6 @@ Numbers are stable until `epoch` changes. That happens between batches, once too
 from events; holders of numbers then ask again.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Container, Sequence
 

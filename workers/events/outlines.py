@@ -1,7 +1,5 @@
 """Presents scanned rows and columns as an `Outline`, which the kernels of checks and comparisons read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Set
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Derives the readings of a decoded batch with the kernel."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.language.expression import Reading

@@ -1,7 +1,5 @@
 """Finishes in Python what the scan kernel left: single values to convert, and whole events to decode."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

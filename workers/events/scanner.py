@@ -5,8 +5,6 @@ only until the next call. The scanner follows the catalogue, so that it extracts
 use, and has Python decode the values and events that the kernel leaves out.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8

@@ -3,8 +3,6 @@
 The attribute is added after validation, so it counts against no limit and needs no place in a schema.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 from weakref import WeakKeyDictionary

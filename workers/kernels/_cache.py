@@ -4,8 +4,6 @@ Numba's own cache ignores changes in imported files, is tied to the installation
 read-only folder. It also loads what only compiling needs: each kernel's IR, and all of Numba's registries.
 """
 
-from __future__ import annotations
-
 import hashlib
 import pickle
 import sys

@@ -7,8 +7,6 @@ types and only as far as LLVM IR; the kernel that links it is optimised as a who
 With Numba's own pipeline, the first start of a cluster takes about 1.5 times as long.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Comments, line numbers and the other contents of its modules do not count, so an upgrade keeps most kernels.
 """
 
-from __future__ import annotations
-
 import enum
 import hashlib
 import re

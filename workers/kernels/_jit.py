@@ -5,8 +5,6 @@ raise, never allocate and never grow an array. See `_compiler` for how they are 
 the machine code is stored.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Mapping
 from types import FunctionType

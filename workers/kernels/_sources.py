@@ -3,8 +3,6 @@
 What a module has computed and stored is stale when any of them changes.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import re

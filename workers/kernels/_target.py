@@ -4,8 +4,6 @@ An image names its target in ``NUMBA_CPU_NAME`` before its host is known. Numba 
 the process then dies of an illegal instruction or, on ARM, of a segmentation fault.
 """
 
-from __future__ import annotations
-
 import logging
 import platform
 from typing import Any

@@ -1,7 +1,5 @@
 """The catalogue's columns, as the kernels of the delta and of checks read them."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1

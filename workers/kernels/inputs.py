@@ -1,7 +1,5 @@
 """The one array type that kernels are compiled for: read-only, contiguous and aligned."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -4,8 +4,6 @@
 nothing.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numba

@@ -13,8 +13,6 @@ array argument adds to the compile time.
 Comments give array lengths in brackets, for A attributes, T tables, R rows and n events.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Any, NamedTuple
 

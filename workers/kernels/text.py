@@ -5,8 +5,6 @@ identify a short string. `load_word` is one machine load, or a loop when interpr
 are private to the process: no stored data or reply depends on them.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numba

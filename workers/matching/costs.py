@@ -7,8 +7,6 @@ time of compiled tests is estimated from the number of steps that they run. The 
 divided equally among the phrases that read them in the same way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ expired rows, which `visibility` drops. A row can match in several shards, so th
 merging them.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Makes the ids of catalogue rows into strings without keeping a string per row."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8

@@ -6,8 +6,6 @@ tables, and scratch and output buffers. These buffers are reused, so only one th
 time.
 """
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@
 which estimates the rest, so that a caller can attend to others or leave the batch to the kernels.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator

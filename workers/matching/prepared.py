@@ -8,8 +8,6 @@ The column starts with the size of a MessagePack description, and that. Each arr
 reference to the bytes that follow it.
 """
 
-from __future__ import annotations
-
 import unicodedata
 from functools import cache
 from pathlib import Path

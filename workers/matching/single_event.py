@@ -4,8 +4,6 @@ The encoder, layout and delta are those of batches. Only the last step differs: 
 merging and `Visibility.keep`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import perf_counter_ns
 

@@ -7,8 +7,6 @@ It also drops each match whose owner is of another tenant than the event. That c
 tenants; the tenants' equalities in the index only save work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import numpy as np

@@ -7,8 +7,6 @@ The match limit counts visible subscriptions only. The kernels also count expire
 that overflows them is matched again in pieces.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from array import array
 

@@ -1,7 +1,5 @@
 """Confirms a new subscription's check on retained events, with the workers' evaluator."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ An attribute that occurs once in every event stores no event indices. Integers u
 strings are dictionary-encoded per block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeAlias
 

@@ -1,7 +1,5 @@
 """MessagePack messages between the coordinator and the retainer. Docstrings start with the sender."""
 
-from __future__ import annotations
-
 from typing import Any, TypeAlias
 
 import msgspec

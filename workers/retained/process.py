@@ -4,8 +4,6 @@ The coordinator starts it for the first batch with `valid_until`. It maps no sha
 to new subscriptions wait for it. Queries run round-robin in time slices, with batches stored in between.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os

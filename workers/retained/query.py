@@ -3,8 +3,6 @@
 A clause starts with the literal that is probably most selective, and tests each further one on the survivors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Removes the accents from the texts of a batch, ready for the search for substrings."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, expand_slices

@@ -1,7 +1,5 @@
 """What the searches for substrings and for words share: the texts of their attributes, and their output."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Container, Iterator
 from typing import Any

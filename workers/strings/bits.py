@@ -5,8 +5,6 @@ String predicates are searched together (see `search` and `words`); `comparisons
 A bit is set if any value satisfies the predicate. A negated literal reads its complement.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

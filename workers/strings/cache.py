@@ -1,7 +1,5 @@
 """A bounded cache from strings to the predicates that they satisfy. It is cleared when full."""
 
-from __future__ import annotations
-
 import os
 
 import numpy as np

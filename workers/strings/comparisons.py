@@ -1,7 +1,5 @@
 """Evaluates comparisons of two attributes on every event, as bits. Most are deferred instead."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache

@@ -4,8 +4,6 @@ Hits can grow with texts times predicates even if no rule matches, so no limit o
 Instead of refusing such a batch, the engine matches it in parts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

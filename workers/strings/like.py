@@ -1,7 +1,5 @@
 """Patterns encoded for `workers.kernels.strings.like`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import numpy as np

@@ -4,8 +4,6 @@ Two networks are either disjoint or nested. In a sorted table, the networks of a
 the last one that starts at or before it, and those that enclose that one.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterable

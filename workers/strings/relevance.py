@@ -5,8 +5,6 @@ Skipping them leaves wrong entries in the string caches, so only a fork that end
 `skipped`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from contextvars import ContextVar

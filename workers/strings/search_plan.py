@@ -4,8 +4,6 @@ A *group* is the predicates of one attribute, or of ANY ATTRIBUTE. It has one au
 needles and one for exact ones. A pattern becomes a candidate when its rarest needle, its *trigger*, is found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cache
 from itertools import chain

@@ -3,8 +3,6 @@
 A *mask* has a place for each group of each search. A *source* is the groups that some predicate is in.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

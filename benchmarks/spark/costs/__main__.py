@@ -6,8 +6,6 @@ under two settings of Spark. `command` measures the fixed cost of a local comman
 backtest with a pandas job.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

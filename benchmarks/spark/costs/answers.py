@@ -1,7 +1,5 @@
 """Times several ways to match, and checks that all give one answer."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@
 and a command's JVM outlives the command. So the processes are sampled instead.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """The demo's alerts on the flights, from Parquet to Parquet, by the pipeline and by SQL joins."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ test the same columns for equality share a table. It is joined on those columns,
 the constants of the remaining conditions, or null where a clause has no such condition.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path

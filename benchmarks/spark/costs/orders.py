@@ -4,8 +4,6 @@ The lines are generated, in the numbers of the Online Retail data set. Unlike in
 time includes reading and compiling the rules.
 """
 
-from __future__ import annotations
-
 import itertools
 import string
 from collections.abc import Callable

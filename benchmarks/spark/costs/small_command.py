@@ -1,7 +1,5 @@
 """The fixed cost of the commands ``pipeline build`` and ``pipeline match``, on one rule and ten events."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from functools import partial

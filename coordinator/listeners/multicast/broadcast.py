@@ -6,8 +6,6 @@ readers subscribe to its *whole* topic and receive the records. The socket also 
 numbers. A missed wake-up is covered by the next one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import zmq

@@ -16,8 +16,6 @@ listeners (`benchmarks/notifications/live_routes.py`).
 Groups can be stale. An interested owner outside the group is notified by unicast and does not count in s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -7,8 +7,6 @@ The previous groups stay in use until the new generation is active (see `members
 If an owner number is reused meanwhile, its new owner may receive unwanted messages but misses none.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

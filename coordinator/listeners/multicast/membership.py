@@ -9,8 +9,6 @@ A new generation of groups is *offered* to all connections and becomes active wh
 offer times out. Each generation has its own topics, so one can be joined while another is in use.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@
 opened on first use. A multicast message is called a *record*, as on the wire.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable, Sequence

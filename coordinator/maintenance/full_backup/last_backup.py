@@ -1,7 +1,5 @@
 """Remembers how the latest full backups went, for the status. A restart must not hide a failure."""
 
-from __future__ import annotations
-
 import logging
 import time
 from pathlib import Path

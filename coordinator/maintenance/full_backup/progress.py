@@ -1,7 +1,5 @@
 """Passes a job's progress from the maintenance process to the coordinator, through a file in memory."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import struct

@@ -5,8 +5,6 @@ skipped all numbers that the lost host may have given out, so the next start rep
 An operator who creates the file accepts an incomplete copy.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Keeps a full backup from filling its own volume, or that of the data directory."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Nothing is ever deleted except an incomplete backup, or a complete one of the sa
 used or added to. Another cluster's backup gets a dated name instead: the service may have come up empty.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

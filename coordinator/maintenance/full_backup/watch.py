@@ -4,8 +4,6 @@ Its open read keeps SQLite from emptying the write-ahead logs, and other jobs wa
 hangs cannot check the room itself, so the coordinator does. It never touches the backup's volume.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

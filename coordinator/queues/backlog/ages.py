@@ -1,7 +1,5 @@
 """Finds how long a queue's oldest notification has waited, without reading its backlog."""
 
-from __future__ import annotations
-
 import heapq
 import math
 

@@ -4,8 +4,6 @@ A digest needs about one row of each chunk. Up to format 5 a chunk was a plain `
 when they are read. Up to format 6 it had no `cells`.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Mapping, Sequence
 from itertools import accumulate

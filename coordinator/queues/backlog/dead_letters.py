@@ -1,7 +1,5 @@
 """Goes through a queue's dead letters in steps."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Says when a digest is about to refuse publications. Until it is due, its consumer cannot make room."""
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """When a digest is due."""
 
-from __future__ import annotations
-
 import functools
 import time
 from bisect import bisect_left, bisect_right

@@ -7,8 +7,6 @@ of the owner's lease. That keeps its owner's order, and leaves other owners alon
 Most notifications of a plain queue need no lane. They are *fresh* for a moment, and go straight into a lease.
 """
 
-from __future__ import annotations
-
 import copy
 import heapq
 import itertools

@@ -7,8 +7,6 @@ A merge is planned right after a checkpoint, and written once that is stored. Me
 No other checkpoint may come in between, because it would name the old records.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence

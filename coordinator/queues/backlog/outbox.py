@@ -9,8 +9,6 @@ A record is handed out only after it is `committed`. If its write `failed`, it a
 rolled back; only then are sequence numbers reused.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter, OrderedDict

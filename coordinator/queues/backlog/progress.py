@@ -9,8 +9,6 @@ A start applies the journal to the snapshots. That may repeat changes that a sna
 each sets a state outright, and none takes back a settlement.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 

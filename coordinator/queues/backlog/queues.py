@@ -5,8 +5,6 @@ receiver* is the special case for one owner and one connection: it is pushed its
 and acknowledges them cumulatively.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Limits on the outbox, and the choice of what to refuse or drop when they are reached."""
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Writes and reads receipts, many at a time. Each has its queue's token, its lease and its sequence."""
 
-from __future__ import annotations
-
 import contextlib
 
 import msgspec

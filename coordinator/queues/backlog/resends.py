@@ -1,7 +1,5 @@
 """Recognises publications that were stored before a restart, and are sent again."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import TypeAlias

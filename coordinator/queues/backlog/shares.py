@@ -5,8 +5,6 @@ the rows once, and a share has only the numbers of its queue's rows and the stat
 record is deleted when its last share is settled.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from array import array

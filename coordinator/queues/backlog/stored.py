@@ -1,7 +1,5 @@
 """The values that the outbox stores. New fields go at the end, with a default."""
 
-from __future__ import annotations
-
 import time
 import zlib
 from array import array

@@ -5,8 +5,6 @@ letters and a plain queue's backlog. The first erasure to meet these reads their
 each owner in `Share.owner_tags`. Later ones read only the chunks that have their owner's hash.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence

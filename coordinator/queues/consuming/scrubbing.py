@@ -1,7 +1,5 @@
 """Takes all settled notifications out of the stored chunks, before a scrub rewrites the file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pubsub_cluster.coordinator.queues.backlog.outbox import Outbox

@@ -4,8 +4,6 @@ Only the stored chunks say who owns a notification, so a search may have to read
 in steps, and ends after `SEARCH_S_MAX`. The client continues where it has ended.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict, deque
 

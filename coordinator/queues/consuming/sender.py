@@ -5,8 +5,6 @@ ones from disk. Sending goes in rounds, in which each ready receiver gets its ne
 record. The receivers of a connection that are at the same record share a message.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Tells the webhook process which queues need its attention, so that idle ones cost it nothing."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ A publication is first planned (`planning`), which changes nothing, because a fu
 When its record is staged, the plan is applied, so that the next one sees it. A failed write takes it back.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ else. But a base and most packs are the same from batch to batch. So it is remem
 have which rows of a base. That follows from their contents alone, and can only become useless, never wrong.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

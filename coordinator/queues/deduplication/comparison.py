@@ -1,7 +1,5 @@
 """Compares runs of matches with stored alerts, to find the alerts that rest; see `selection`."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

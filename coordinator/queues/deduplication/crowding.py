@@ -3,8 +3,6 @@
 Runs take a worker some time that keys which are all new would not repay. A wrong guess only costs time.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import U8

@@ -8,8 +8,6 @@ new, and otherwise every three hours for each 100 million alerts. Near `remember
 after ten minutes at the latest.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable

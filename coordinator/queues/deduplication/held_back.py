@@ -1,7 +1,5 @@
 """Finds the matches that wait for their key's time to move on, for the health verdict."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -8,8 +8,6 @@ A *sparse* event matches few of the rules that its key has alerts of. Only such 
 worker's test.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@
 pauses, for which it may wait for a worker. Afterwards it adds the events that pending alerts must keep.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 They count against the quota ``pending_bytes``, so they must not wait for the next pass of `expiry`.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Says without the disk that a key has no state, as for a new listing or a normal sensor."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -5,8 +5,6 @@ the same `key` and `order_by` share it. A *stamp* is the catalogue's version and
 Records do not expire, because a key without one would be new again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Queues with the same key and `order_by` share a *view*. A *series* is the events of one key in one view.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.alerts.columns import NO_KEY, Alerts, Mask

@@ -8,8 +8,6 @@ compared only within a *scale*, such as ISO text or epoch seconds. Queues with t
 *order*, which is the newest rank of each key.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from itertools import compress

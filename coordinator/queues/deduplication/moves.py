@@ -5,8 +5,6 @@ nothing. An alert is *left* in a queue that no longer takes its subscription. Wh
 pending or in a digest), it gets the matches, and so finishes where it began. Then the present queues inherit.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import NamedTuple
 

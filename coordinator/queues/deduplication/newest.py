@@ -5,8 +5,6 @@ appends its entries to a journal, which is also kept in memory. Once that is ful
 the order of their keys. As in `table`, only a tenant's delivery task queue reads or changes its keys.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from collections.abc import Callable

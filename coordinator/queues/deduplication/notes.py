@@ -1,7 +1,5 @@
 """What is stored of an alarm's event, as `Alerts.note`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

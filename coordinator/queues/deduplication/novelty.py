@@ -4,8 +4,6 @@ Such a match counts as if it had not happened. That changes nothing, since a mat
 counts. So the decision can go on treating alerts as independent of each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import numpy as np

@@ -3,8 +3,6 @@
 That order stays when rows are rewritten, so an alarm that is open throughout a listing appears exactly once.
 """
 
-from __future__ import annotations
-
 import struct
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Notices an `order_by` that does not work, for the health verdict."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ One that changes nothing needs no commit of its own. Resending it is harmless un
 it is enough to store its origin with the next change.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Applies a tenant's quota ``pending_bytes`` to the events that its alerts keep."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cached_property

@@ -4,8 +4,6 @@ Nothing changes until the plan is staged with its record. A publication that is 
 a *large batch*, and takes the same stages piece by piece.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum, auto
 from itertools import compress

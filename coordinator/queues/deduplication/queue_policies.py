@@ -1,7 +1,5 @@
 """The policies of all tenants' queues, and the keys that they use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ It reads only committed rows, past the cache, so it needs no place in the tenant
 publisher. It has policies of its own, because the shared ones learn from the events that they see.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The clock of `silence_s`. It stands while the cluster cannot hear anybody."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -8,8 +8,6 @@ the decision gets only the matches that can be news.
 Selecting too much is always right, so whatever is unusual goes to the decision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ that is suspended to catch up has a pause of its own, which counts for all its r
 `outage_s` that hears no key at all: that pause is entered afterwards, from the time of the last match.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections import OrderedDict, deque

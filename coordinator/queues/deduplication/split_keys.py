@@ -3,8 +3,6 @@
 Stored hashes cannot be converted, so it takes an event to show which of them are one key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

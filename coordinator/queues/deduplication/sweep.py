@@ -4,8 +4,6 @@ Nothing is indexed by subscription, so a *sweep* reads a queue's open and parked
 follows each start, and the changes of subscriptions. It rests for longer the more it has read.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections import defaultdict

@@ -5,8 +5,6 @@ changes while such a task waits for the disk, except that a write may fail (`fai
 which no longer matter may be trimmed.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Sequence

@@ -4,8 +4,6 @@ Their stored events are delivered as a publication of their own, in their tenant
 some rows of the alert state rather than whole keys, so its size is bounded however many alerts a key has.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ change, and the stamp of that change (`key_records`). So an event that repeats t
 with the publication, and not at all if that is refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any

@@ -8,8 +8,6 @@ A record is first decided and built, which changes nothing, because a full queue
 then staged and written, and consumers see it only after the commit. Start with `Recorder.keep`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import secrets

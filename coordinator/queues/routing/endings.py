@@ -4,8 +4,6 @@ Only a key that matches can stop matching. So `clear_when` is tested on few even
 only after matching: a decision that lacks a test waits for a worker.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 

@@ -6,8 +6,6 @@ because they list fewer subscriptions. The rows are divided into small *chunks*,
 the chunks that it needs, and a stuck notification does not keep its whole publication on disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import tzinfo
 from itertools import accumulate, compress, pairwise

@@ -5,8 +5,6 @@ and is then remembered as a number, so that the matches of later publications ca
 operations.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable
 

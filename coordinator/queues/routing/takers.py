@@ -5,8 +5,6 @@ finds them from the owner of each matched catalogue row, and from the queues tha
 Queues that deduplicate are handled apart from the rest, because their matches must first be decided.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 import numpy as np

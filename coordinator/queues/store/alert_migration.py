@@ -5,8 +5,6 @@ save memory. Keys are written whole and ascending, so after any failure the next
 last. The log stays until the end.
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 import time

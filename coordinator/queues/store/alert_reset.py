@@ -4,8 +4,6 @@ Dropping them would follow their pointers, perhaps into other tables. So they ar
 schema, and ``VACUUM`` then copies the rest.
 """
 
-from __future__ import annotations
-
 import sqlite3
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ A tenant's bookmarks are one row of the outbox's ``meta``, which earlier release
 bookmark after the replies to its events, so no backup has a bookmark without their notifications.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import sqlite3

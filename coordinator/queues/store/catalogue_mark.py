@@ -4,8 +4,6 @@ Beside an older log, as when the files were copied one after the other, a handle
 its new owner would get the alerts of the first. The mark is a row of ``meta``, which earlier releases ignore.
 """
 
-from __future__ import annotations
-
 import sqlite3
 
 import msgspec

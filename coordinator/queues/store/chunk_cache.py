@@ -1,7 +1,5 @@
 """Keeps recently used chunks in memory, and reads others from the outbox."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain

@@ -4,8 +4,6 @@ Otherwise a resent ``purge`` would delete newer dead letters, and a resent ``del
 stored in the transaction of its change, as a row of ``meta``, which releases without this module ignore.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 from collections.abc import Iterator, Sequence

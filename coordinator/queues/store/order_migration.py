@@ -4,8 +4,6 @@ It read a time without an offset as UTC, whatever the declared zone. East of Gre
 readings would be late. The values are stored under hashes, so their order gets another token instead.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pubsub_cluster.alerts.ordering import is_ahead_of_utc, zone_of

@@ -15,8 +15,6 @@ the state row counts. Older code ignores unknown fields of a definition and unkn
 need no new version if ignoring them is safe.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import zlib
 from collections.abc import Iterable, Iterator, Sequence

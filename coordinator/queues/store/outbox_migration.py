@@ -9,8 +9,6 @@ It also has the table ``journal``, merged records, and `chunks` of another form;
 Format 7 keeps the cells of events, in chunks and notes. Those of format 6 are read as they are.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import zlib
 from array import array

@@ -6,8 +6,6 @@ a key also delivered the matches of removed subscriptions then, and an upgrade t
 A webhook that was stored without the account that chose its URL is taken to be that of its only owner.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 

@@ -8,8 +8,6 @@ A named queue's backlog keeps its sequences, since receipts and ``webhook-id`` a
 receiver's backlog moves too, because its client counts every gap as dropped notifications.
 """
 
-from __future__ import annotations
-
 import secrets
 import sqlite3
 

@@ -1,7 +1,5 @@
 """Stores the running time and the pauses of subscriptions, for `silence_s`, as rows of ``meta``."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import NamedTuple, TypeAlias
 

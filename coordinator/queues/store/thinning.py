@@ -4,8 +4,6 @@ Otherwise one quiet key would keep the old events of all busy keys beside it unt
 A row that is taken out leaves a *blank* of a few bytes, so the others keep their places.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Calls about accounts and quotas. All but `whoami` are for the owner, on the local socket."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterable

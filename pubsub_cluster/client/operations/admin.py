@@ -1,7 +1,5 @@
 """Administrative calls: status, tuning, backup, resize and stop."""
 
-from __future__ import annotations
-
 import math
 import os
 import time

@@ -8,8 +8,6 @@ While a handler runs, the loop can do nothing, so a thread with a connection of 
 (`_Keeper`). Settling a receipt twice is harmless, and the two need no lock.
 """
 
-from __future__ import annotations
-
 import inspect
 import logging
 import math

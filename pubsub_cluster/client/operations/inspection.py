@@ -1,7 +1,5 @@
 """Calls that look into a cluster at a bounded cost: search, history, tail, and what queues would do."""
 
-from __future__ import annotations
-
 from numbers import Integral
 from typing import Any
 

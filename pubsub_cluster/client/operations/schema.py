@@ -1,7 +1,5 @@
 """Calls that read and extend a cluster's schema."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError

@@ -1,7 +1,5 @@
 """Calls for named sets of subscriptions, which a deployment manages as a whole."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Iterable, Mapping

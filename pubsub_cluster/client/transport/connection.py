@@ -21,8 +21,6 @@ While a cluster compiles its kernels, a large batch may wait for a minute. If ``
 that reaches its deadline gets its timeout once more, and a probe asks whether the cluster still compiles.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -1,7 +1,5 @@
 """An account's secrets: reading them and presenting them to the cluster."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ client cannot tell that from a proxy whose cluster is down. But a ZeroMQ peer na
 soon as it knows the other's version, so the probe sends no more than its version.
 """
 
-from __future__ import annotations
-
 import _socket  # unlike `socket`, gevent leaves it alone
 from contextlib import closing, suppress
 

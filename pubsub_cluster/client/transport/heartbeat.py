@@ -1,7 +1,5 @@
 """Heartbeats let an idle listener distinguish a quiet cluster from a dead one."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

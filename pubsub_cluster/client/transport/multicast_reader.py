@@ -4,8 +4,6 @@ By default, records are read from the shared-memory ring, and PUB/SUB messages c
 On request, the messages carry the records.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Any

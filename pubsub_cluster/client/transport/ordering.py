@@ -5,8 +5,6 @@ once `client.gaps` has established that nothing more is in transit, and is then 
 notification. Duplicates are discarded. Does no I/O.
 """
 
-from __future__ import annotations
-
 import heapq
 from typing import Any
 

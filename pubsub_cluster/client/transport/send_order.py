@@ -5,8 +5,6 @@ so a batch that the client has given up holds back no other. `coordinator.events
 other side.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import orjson

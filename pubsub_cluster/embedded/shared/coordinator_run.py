@@ -1,7 +1,5 @@
 """Finds the shared memory of the coordinator that runs on a data directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pubsub_cluster.base.errors import ClusterError, SegmentError

@@ -1,7 +1,5 @@
 """Follows the coordinator of a data directory through changes, swaps and restarts."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime
 from pathlib import Path

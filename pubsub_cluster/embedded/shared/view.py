@@ -1,7 +1,5 @@
 """Matches one tenant's events against one mapped layout and its catalogue."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8

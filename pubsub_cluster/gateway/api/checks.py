@@ -1,7 +1,5 @@
 """Preview and explain. Both run the naive matcher in a thread, and change nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

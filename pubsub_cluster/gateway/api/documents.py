@@ -1,7 +1,5 @@
 """Splits a bulk body into its items lazily: a list of millions of tiny items is far larger than the body."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator
 from typing import Any

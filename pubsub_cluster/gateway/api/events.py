@@ -7,8 +7,6 @@ in the response are those of the request.
 After a request has passed this route, similar small requests may skip the framework (`http.admissions`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import re

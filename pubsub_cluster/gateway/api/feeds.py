@@ -4,8 +4,6 @@ A task drains each listener into a bounded buffer of encoded events, however slo
 only a position in that buffer, so one that stalls holds nothing back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -4,8 +4,6 @@ Offsets count UTF-16 code units, so that JavaScript can use them as they are. Th
 Python's `highlight`, so that no caller's event stays in the gateway.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ acknowledges notifications. The stream therefore ends after one window, which ma
 with its last id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -4,8 +4,6 @@ An invalid item is reported and does not affect the others. The load stops only 
 the rest, because the body is then probably the wrong file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from dataclasses import dataclass, field

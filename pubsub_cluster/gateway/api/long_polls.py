@@ -5,8 +5,6 @@ that were leased for a client that has left are released at once. Each wait hold
 of waits is limited to leave room for other requests.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Bodies of requests and responses. Requests are validated against these; responses are only documented."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, SkipValidation, model_validator

@@ -4,8 +4,6 @@ A reader resumes by sending ``Last-Event-ID``, as SSE clients do by themselves. 
 header also acknowledges. `listening` connects a stream to the cluster, and `feeds` buffers its events.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncGenerator
 from typing import Annotated

@@ -4,8 +4,6 @@
 readiness, so the answer is cached and such requests cannot burden the coordinator.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Annotated, Any, Literal

@@ -1,7 +1,5 @@
 """The bodies of the queue routes. They are msgspec types, so the protocol's limits are defined only once."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 import msgspec

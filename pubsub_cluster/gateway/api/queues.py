@@ -5,8 +5,6 @@ leases, so a consumer needs no lasting connection. `long_polls` waits for notifi
 defines the bodies.
 """
 
-from __future__ import annotations
-
 from itertools import groupby
 from operator import attrgetter
 from typing import Annotated, Any

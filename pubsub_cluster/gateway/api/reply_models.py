@@ -1,7 +1,5 @@
 """The responses of the checks, the operations and the notification stream. They are only documented."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal, get_args, get_type_hints
 
 from pydantic import BaseModel, ConfigDict, Field, create_model

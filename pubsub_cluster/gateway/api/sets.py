@@ -5,8 +5,6 @@ same set take turns, because its queues are stored before its rules: the loser o
 store its queues.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

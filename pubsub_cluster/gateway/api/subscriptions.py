@@ -5,8 +5,6 @@ same. If another request came in between, the change starts again, so neither ed
 bulk requests.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """Reads a request's body as CSV, with the reader of files."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Adds RFC 3339 text, named ``<field>_time``, beside the numeric times of responses."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A subscription as the console's editor holds it."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Self
 

@@ -1,7 +1,5 @@
 """Converts between stored expressions and the text in the console's editor."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

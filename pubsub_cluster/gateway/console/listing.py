@@ -1,7 +1,5 @@
 """Pages of subscriptions with their match counts. No request reads the whole catalogue."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

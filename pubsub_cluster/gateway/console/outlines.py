@@ -1,7 +1,5 @@
 """Shows the areas of a rule as drawings, in place of their positions."""
 
-from __future__ import annotations
-
 import math
 import re
 from itertools import groupby, islice

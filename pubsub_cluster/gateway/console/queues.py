@@ -1,7 +1,5 @@
 """What the Queues view shows, cut down to a size that a page can hold."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

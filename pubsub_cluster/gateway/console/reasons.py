@@ -1,7 +1,5 @@
 """The short account of a match or a miss in "Try an event"."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.calls.highlighting import excerpts_of

@@ -4,8 +4,6 @@ All use the caller's client, so the coordinator applies the caller's roles and t
 travel as strings, because JavaScript would round their 64-bit integers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """Takes a stored search apart into the typed text, its settings and a filter, and puts it together again."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect

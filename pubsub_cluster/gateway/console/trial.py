@@ -4,8 +4,6 @@ Matches come from the cluster's index and are complete. An index cannot find mis
 time-limited scan with the naive matcher, which the user can continue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -4,8 +4,6 @@ For a single event, routing and middleware cost several times as much as publish
 `Admissions.add`, and may do so only if the coordinator checks the token and its rights on every request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol, TypeAlias
 

@@ -5,8 +5,6 @@ FastAPI expects. If the application leaves a response unfinished, the connection
 response could follow it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable

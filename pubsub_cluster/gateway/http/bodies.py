@@ -3,8 +3,6 @@
 When it runs out, the slowest transfers are cut off, so they cannot keep other requests out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

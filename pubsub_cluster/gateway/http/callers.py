@@ -4,8 +4,6 @@ The token accompanies every message, so the coordinator decides what a request m
 token and its roles early only to avoid reading an upload that would be refused.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Loads the gateway's TLS certificate, and replaces it without closing a connection."""
 
-from __future__ import annotations
-
 import logging
 import ssl
 

@@ -4,8 +4,6 @@ The coordinator compares the tag as it makes the change, so that no other reques
 `preconditions` has the HTTP side of such requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import reduce
 from operator import xor

@@ -5,8 +5,6 @@ soon as anything is unusual: a slow body, an error, a large response or a stoppi
 `server` says why no library does this.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import time

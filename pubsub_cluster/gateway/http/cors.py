@@ -4,8 +4,6 @@ Starlette's middleware would miss the responses that `Admissions` lets skip the 
 another origin's preflight with 400 in plain text, where the API promises 403.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TypeAlias
 

@@ -4,8 +4,6 @@ All requests share one deadline, so a slow request cannot delay the stop. A requ
 error which says that it may have been applied, and how to retry safely.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -8,8 +8,6 @@ forgets a batch much sooner, and a full queue can stay full for hours.
 A fingerprint of the request reveals a key that is reused for a different request, which is refused.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import zlib

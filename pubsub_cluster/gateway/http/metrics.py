@@ -1,7 +1,5 @@
 """The gateway's own metrics. Labels never contain a client's text."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import accumulate

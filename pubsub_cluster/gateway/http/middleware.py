@@ -3,8 +3,6 @@
 A path needs a token unless it is listed here, so a new route is never open by accident.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import re

@@ -3,8 +3,6 @@
 httptools cannot be paused and has no size limits, so it is fed in slices.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 

@@ -5,8 +5,6 @@ that it read. The coordinator therefore decides, and of two concurrent writes wi
 succeeds. `check_untagged` covers all other routes that change something.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Any, NamedTuple
 

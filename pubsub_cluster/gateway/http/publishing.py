@@ -5,8 +5,6 @@ publishes are combined. A full queue is reported at once, because it can stay fu
 client would wait.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

@@ -4,8 +4,6 @@ The errors of the cluster and of FastAPI get the same form, so a client needs on
 Bodies are encoded directly, because FastAPI's conversion pass is slow.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from http import HTTPStatus

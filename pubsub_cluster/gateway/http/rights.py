@@ -3,8 +3,6 @@
 The body of any other route is never read, so a new route cannot accept an unchecked one by accident.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, TypeVar
 

@@ -5,8 +5,6 @@ has stopped reading, and uvicorn also one that never completes its headers. With
 body of a request that offers an upgrade, as Java's client does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Counts what callers hold for a long time, so that no tenant or owner takes all of it."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ Such a response says that the connection closes (RFC 9110, 10.1.1). Closing at o
 client is still sending, and most clients then lose the response (RFC 9112, 9.6).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

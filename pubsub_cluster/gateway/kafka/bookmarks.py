@@ -4,8 +4,6 @@ Kafka's offsets do not go back when the cluster is recovered, but these do. A bo
 committed offset therefore says where the events begin that the cluster lacks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ short, because a consumer that is not polled loses its partitions and holds up i
 Only a new assignment waits for as long as the cluster is away, since its bookmarks say where to start.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

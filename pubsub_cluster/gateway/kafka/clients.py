@@ -1,7 +1,5 @@
 """Creates and closes the Kafka clients, and passes on their logs without secrets."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import threading

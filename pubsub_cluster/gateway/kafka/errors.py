@@ -1,7 +1,5 @@
 """Which Kafka errors pass by themselves, and how an error is shown."""
 
-from __future__ import annotations
-
 from confluent_kafka import KafkaError
 
 from pubsub_cluster.gateway.kafka.settings import Settings

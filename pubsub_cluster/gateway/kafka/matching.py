@@ -5,8 +5,6 @@ that fails as a whole is halved until the document at fault is alone. No call wa
 must keep polling Kafka.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import time

@@ -5,8 +5,6 @@ end would skip to the end again at every restart. It also reports failed backgro
 callback, where they would go unnoticed.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

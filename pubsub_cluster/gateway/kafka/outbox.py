@@ -5,8 +5,6 @@ Kafka has acknowledged the results of that batch and of all earlier batches. If 
 bridge stops, and reads the unfinished records again after a restart.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

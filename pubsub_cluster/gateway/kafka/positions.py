@@ -11,8 +11,6 @@ The offset also names the cluster that got the records, whose `bookmarks` may th
 offset without that label was set by an operator or an earlier release, and is taken as it is.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import time

@@ -1,7 +1,5 @@
 """The bridge's topics and librdkafka properties. Error messages here never quote a property's value."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

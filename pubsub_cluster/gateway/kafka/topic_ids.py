@@ -1,7 +1,5 @@
 """Asks Kafka for the ids of topics. A topic that is deleted and created again gets a new one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from confluent_kafka import KafkaError, KafkaException, TopicCollection

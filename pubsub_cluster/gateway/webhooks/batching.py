@@ -5,8 +5,6 @@ arrive in order. A failed request can be split into smaller requests, to find th
 rejects.
 """
 
-from __future__ import annotations
-
 from itertools import chain, groupby
 from operator import attrgetter
 from typing import TypeAlias

@@ -5,8 +5,6 @@ outcomes of deliveries are collected for a moment and settled together, which sa
 coordinator.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -4,8 +4,6 @@ aiohttp takes that body for the start of another response, and reports the whole
 target has accepted the request, so retrying it would deliver the notification at every attempt.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

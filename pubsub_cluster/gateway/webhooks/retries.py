@@ -4,8 +4,6 @@ Retry delays apply to each owner separately, so they alone would not protect a t
 `Breaker` therefore pauses the whole target when it is unavailable or asks for a pause.
 """
 
-from __future__ import annotations
-
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 

@@ -6,8 +6,6 @@ does not hold up the rest. The sender leases about as much as the target has lat
 follows a failure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

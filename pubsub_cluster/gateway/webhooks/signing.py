@@ -1,7 +1,5 @@
 """The headers of Standard Webhooks (https://www.standardwebhooks.com), with symmetric signatures."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

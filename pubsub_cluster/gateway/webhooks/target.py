@@ -5,8 +5,6 @@ on the very address that is connected to, because a second lookup could give ano
 neither the URL nor the response, which may hold secrets.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import inspect

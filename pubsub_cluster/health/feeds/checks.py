@@ -1,7 +1,5 @@
 """Runs the checks of the feeds on the tuner's samples."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -6,8 +6,6 @@ other condition counts as met: that it is false in a few events says nothing abo
 A set of events is an integer, in which bit 0 stands for the newest.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, reduce

@@ -1,7 +1,5 @@
 """The messages by which the coordinator has the tuner check the feeds."""
 
-from __future__ import annotations
-
 import msgspec
 
 

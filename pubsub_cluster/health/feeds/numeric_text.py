@@ -6,8 +6,6 @@ Rules are searched only for attributes that have had such text several times. A 
 last events that had it, and stops once enough of those concern a rule. Later events get their own search.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The rules that a check of the feeds sees. Rows never change, so a search reads each once, in steps."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@ A tenant may well have some unrelated events, or only those for a while. So a si
 `KEPT_S`. A rule that needs no attribute, such as ``NOT EXISTS signature``, makes every event related.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -4,8 +4,6 @@ Arithmetic on an attribute that is declared as text could never match, and neith
 closed schema lacks. Such a rule is refused when it is compiled, so that its author learns of the mistake.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import assert_never
 

@@ -4,8 +4,6 @@
 event, and index the result (`tuner.model.computed`). It stores the part's number, so keep their order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pubsub_cluster.language.expression import (

@@ -8,8 +8,6 @@ subscriptions share a shape. The second kind holds the constants. Further carrie
 only the check reads, so that these attributes are not pruned from events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from operator import attrgetter

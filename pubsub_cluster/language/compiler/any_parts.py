@@ -5,8 +5,6 @@ the carriers (`language.checks.storage`) once for each shape of check, so the st
 there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple

@@ -7,8 +7,6 @@ An *outline* is a rule without its predicates, as a string. It lists the operand
 Outlines are strings because joining two and looking one up then take no Python code.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable, Iterator
 from functools import cache, cached_property

@@ -9,8 +9,6 @@ Ranges are normalised so that equal ranges compare equal. Bounds that exclude no
 domains get closed integer bounds.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable

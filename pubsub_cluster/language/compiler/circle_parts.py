@@ -1,7 +1,5 @@
 """Compiles circles: hardly two are equal, but the sides of their boxes lie on a grid and repeat."""
 
-from __future__ import annotations
-
 from typing import Final, cast
 
 from pubsub_cluster.base.limits import INT64_MAX, Limits

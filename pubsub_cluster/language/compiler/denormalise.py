@@ -4,8 +4,6 @@ This lets matchers that take expressions, such as those in `pubsub_cluster.paper
 Timestamps, enum ranks and tree nodes appear as numbers, as they do in a `RawBatch`.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Any

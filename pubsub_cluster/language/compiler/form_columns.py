@@ -4,8 +4,6 @@ In a bulk load, the linter and the catalogue can then process all rules with arr
 run Python code for each rule. A few forms are faster one by one (`FORMS_MIN`).
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable, Sequence
 from itertools import chain

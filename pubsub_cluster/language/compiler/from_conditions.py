@@ -13,8 +13,6 @@ This module raises no error. It declines invalid rules, unsatisfiable atoms, tag
 searches and SQL, and all checks but one required circle or ANY.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from typing import Any, Final, TypeVar

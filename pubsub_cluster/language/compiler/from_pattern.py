@@ -10,8 +10,6 @@ is defined only there. This module raises no error. It declines the patterns wit
 clauses, with checks in several members, with dotted or repeated outer keys, and those near a limit.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from operator import add, attrgetter

@@ -11,8 +11,6 @@ that does not come out of the parser as a constant prevents the template. All er
 compiler.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tells an edit of a rule from another spelling of it."""
 
-from __future__ import annotations
-
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 
 

@@ -17,8 +17,6 @@ predicate. Otherwise each word of a search would multiply the clauses by the num
 With computed predicates, the clauses are a necessary condition and carry a check (`language.checks`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from itertools import chain, groupby, pairwise

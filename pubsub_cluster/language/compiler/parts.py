@@ -5,8 +5,6 @@ be joined with AND, OR and NOT without a syntax tree. A fast path raises `Declin
 template or the general compiler.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import groupby
 from typing import Any

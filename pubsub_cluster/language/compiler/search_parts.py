@@ -3,8 +3,6 @@
 The general compiler makes one predicate for each kind of term. The others are copies with their own phrase.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

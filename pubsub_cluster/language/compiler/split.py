@@ -8,8 +8,6 @@ rejects events in which the two values belong to different items.
 Negations are pushed down first, because the negation of a necessary condition is not itself necessary.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Compiles SQL selectors condition by condition: an AND is true if each of its operands is."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Final

@@ -5,8 +5,6 @@ the stand-ins end up shows where each constant belongs. What does not depend on 
 out once: the division into a necessary condition and a check, the clauses, and the check's shape.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial

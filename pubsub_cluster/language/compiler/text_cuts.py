@@ -11,8 +11,6 @@ wrong text or a rare construct (intervals, ANY ATTRIBUTE) or a computed predicat
 the caller uses `pubsub_cluster.language.syntax.text_form.parse_text`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

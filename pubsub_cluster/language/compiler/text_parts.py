@@ -5,8 +5,6 @@ two ANDs. A condition that differs from a known condition only in its phrase is 
 site's searches mostly differ in that way.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import islice

@@ -5,8 +5,6 @@ steps can look up their earlier results in an array. A vocabulary has limited ro
 vocabulary is begun.
 """
 
-from __future__ import annotations
-
 from array import array
 from typing import Final, TypeAlias
 

@@ -19,8 +19,6 @@ To add a dialect, follow `search_box`:
    ``tests/external``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ Users can thus load the output of AWS's tools as it is. An export is told from a
 entry that filters no events, such as a rule with only a schedule, gives no item.
 """
 
-from __future__ import annotations
-
 import enum
 import json
 import re

@@ -4,8 +4,6 @@ They are patterns with two additions: the source that the mapping reads, and rul
 is not the one that the pattern expects. No valid pattern has their shape, as ``Pattern`` is no operator.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -5,8 +5,6 @@ operators: to AWS a null exists, an object does not, and text is never read as a
 `patterns` joins the fields.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import math
 import re

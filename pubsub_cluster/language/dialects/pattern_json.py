@@ -3,8 +3,6 @@
 An object becomes a tuple of (key, value) pairs, because AWS gives repeated keys a meaning.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any, TypeAlias

@@ -4,8 +4,6 @@
 list, as in AWS. Any object of the pattern may be an array, so fields with a common parent go inside ``ANY``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache

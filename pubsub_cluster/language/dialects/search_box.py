@@ -5,8 +5,6 @@ rather than less. The full syntax is read in `search_query`. The simple one, whi
 is read here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import replace

@@ -4,8 +4,6 @@ A predicate ignores the case of all its words or of none. So a phrase in which o
 two conditions: the phrase in any case, and that word in capitals.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import combinations
 

@@ -4,8 +4,6 @@ From the tightest to the loosest, the operators are NOT, NEAR, AND, OR and the s
 means what it does in the simple syntax, and ``a AND b OR c`` what it does in Boolean algebra.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeAlias

@@ -4,8 +4,6 @@ A term of the full syntax is a pattern of words. Any typed text must be a valid 
 mean what it seems to raises no error. It is recorded as a `Doubt`, of which the linter can warn.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 import unicodedata

@@ -4,8 +4,6 @@ The parser extends that of `sql`. C# divides integers differently from other num
 type is not known until an event arrives. So such a division becomes several cases, each with its condition.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any, Final

@@ -4,8 +4,6 @@ A policy tests the event's own fields. With its subscription's attributes around
 topic; they apply to the events of `sns_messages`, which keep attributes and body apart.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

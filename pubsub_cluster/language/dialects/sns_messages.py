@@ -1,7 +1,5 @@
 """Converts SNS messages to events. SNS sends numbers, arrays and the body as strings."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

@@ -4,8 +4,6 @@ This module has only the grammar. `sql_logic` gives the operators their meaning,
 values and expressions have two. The dialect of Service Bus overrides parts of the parser (`service_bus`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 

@@ -1,7 +1,5 @@
 """Splits a JMS selector into tokens. Numbers are written as in Java."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re

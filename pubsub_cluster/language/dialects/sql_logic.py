@@ -3,8 +3,6 @@
 Functions raise `ExpressionError` for operands that do not suit them; the parser adds the position.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

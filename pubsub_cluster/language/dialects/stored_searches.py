@@ -5,8 +5,6 @@ Such a search gets one more member, which states its old default. All other byte
 different checksum would repeat the alert.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

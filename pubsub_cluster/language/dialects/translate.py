@@ -4,8 +4,6 @@ Each front end is a function that takes the filter and the limits. Its tree is c
 other (`syntax.wellformed`), so a dialect cannot produce a rule that the native forms would refuse.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError

@@ -3,8 +3,6 @@
 The builders flatten nested connectives and choose the simplest atom for a pattern.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

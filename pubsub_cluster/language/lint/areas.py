@@ -1,7 +1,5 @@
 """Warns of drawings that may not cover what they seem to, and of events that are not points."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice, pairwise

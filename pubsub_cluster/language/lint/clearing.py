@@ -1,7 +1,5 @@
 """Finds a ``clear_when`` that is valid, but cannot end a match. Each later alarm would then be silenced."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Any

@@ -4,8 +4,6 @@ A finding has a stable code for programs, and a message that gives people the ca
 are only advice and never make a call fail, because the rule may well be right.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ stored stays valid. The linter runs in the coordinator's loop, so it must be qui
 predicate once, and checks huge expressions only in part.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from array import array

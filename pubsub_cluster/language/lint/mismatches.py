@@ -4,8 +4,6 @@ A rule can be valid and still not fit the data: it may misspell a name, differ i
 as "850,00". Such mistakes show only beside real events, so the linter alone cannot find them.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 import unicodedata

@@ -4,8 +4,6 @@ The summary has the names of the attributes, and the kinds and first values of t
 Its memory is therefore bounded. `mismatches` compares each predicate with those values.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 from itertools import islice

@@ -1,7 +1,5 @@
 """The linter's checks. They read compiled predicates, so that no expression is parsed twice."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Iterator

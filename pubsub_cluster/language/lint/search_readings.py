@@ -1,7 +1,5 @@
 """Finds the parts of a search that its author probably meant otherwise, and shows how it was read."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Warns where the text of a search box does not mean what it seems to. A site can show these messages."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

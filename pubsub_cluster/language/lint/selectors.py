@@ -1,7 +1,5 @@
 """Warns where a SQL selector means something else in JMS or in Service Bus."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

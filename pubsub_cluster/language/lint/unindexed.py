@@ -3,8 +3,6 @@
 `UNINDEXED` is the one list of such conditions. The linter's warning takes its reason and remedy from it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache

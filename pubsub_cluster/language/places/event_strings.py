@@ -3,8 +3,6 @@
 An event may have a million of them, so they are kept in columns, and all work is announced to the deadline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeAlias

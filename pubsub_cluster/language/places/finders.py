@@ -1,7 +1,5 @@
 """Says for each operator which parts of a matching text are its reason."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Translates offsets in a normalised text back to the original."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from array import array

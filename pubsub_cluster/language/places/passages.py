@@ -1,7 +1,5 @@
 """Cuts a text down to the sentences around some spans."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from bisect import bisect_left

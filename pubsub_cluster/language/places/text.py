@@ -1,7 +1,5 @@
 """A text that is read once into words with positions, however many predicates look at it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import cached_property, lru_cache

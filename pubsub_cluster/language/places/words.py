@@ -1,7 +1,5 @@
 """Finds the places of words, phrases, prefixes and proximity. `word_patterns.is_found` defines a match."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

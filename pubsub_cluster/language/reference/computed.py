@@ -1,7 +1,5 @@
 """The reference meaning of structure tests, arithmetic and places (`docs/semantics.md`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from fractions import Fraction
 from typing import assert_never

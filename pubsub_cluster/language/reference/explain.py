@@ -5,8 +5,6 @@ predicates whose result must change for the expression to match; `nearest` ranks
 occurs twice counts twice.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Evaluates an expression on one event, and collects the places that decide its result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from itertools import groupby, islice

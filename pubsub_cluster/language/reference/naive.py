@@ -8,8 +8,6 @@ Rules that are easy to get wrong: an atom is false on a missing attribute and tr
 a boolean is not a number (`KIND_OF`).
 """
 
-from __future__ import annotations
-
 import operator as python_operator
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace

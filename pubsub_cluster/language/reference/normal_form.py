@@ -4,8 +4,6 @@ Tests and the tuner's self-check use this as the oracle for kernels, layouts and
 the string operators with them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache, partial
 from typing import Any

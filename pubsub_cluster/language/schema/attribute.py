@@ -5,8 +5,6 @@ pre-order numbers, so that a subtree is one closed interval. Types are never coe
 strings are not numbers.
 """
 
-from __future__ import annotations
-
 import difflib
 import enum
 import math

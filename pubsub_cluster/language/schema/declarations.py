@@ -1,7 +1,5 @@
 """Helpers for schema declarations: strict key checks, spelling suggestions and tree numbering."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Mapping
 from typing import Any

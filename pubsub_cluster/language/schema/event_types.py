@@ -7,8 +7,6 @@ attributes, at most one value for each unique attribute, and no attribute outsid
 event model; `docs/semantics.md`, event types.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple

@@ -9,8 +9,6 @@ An untyped schema cannot be extended. Its events may have undeclared attributes 
 declaration could make invalid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any, Final

@@ -5,8 +5,6 @@ subscribe time, enables timestamps, ordered enumerations and hierarchies, and wi
 combine predicates. See `attribute`, `event_types` and `extensions`.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Tells a misspelt name, such as ``pirce``, from another name that resembles it, such as ``service``."""
 
-from __future__ import annotations
-
 import re
 
 _WORD = re.compile(r"\d+|[A-Z]?[^\W\dA-Z_]+|[A-Z]+(?![a-z])")

@@ -4,8 +4,6 @@ Only marks that writers commonly leave out are removed. Those of Indic scripts, 
 words, as do most Cyrillic letters that Unicode decomposes.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 

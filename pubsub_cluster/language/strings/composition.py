@@ -1,7 +1,5 @@
 """Unicode's normal form C, in a time that does not grow with the square of a text."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from itertools import groupby

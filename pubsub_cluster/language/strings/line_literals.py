@@ -11,8 +11,6 @@ for all literals before decoding. False positives are possible, false negatives 
 Without this module, `match` takes 2.7 times the CPU time on the public Windows logs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 

@@ -6,8 +6,6 @@ limited to `LIKE_SEGMENT_MAX`. `matches` uses RE2, with at most `PATTERN_STEPS_M
 `ignore_case`, the pattern is folded once and the input on each call; RE2 does its own folding.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import re

@@ -9,8 +9,6 @@ needles are folded and searched in the folded string. All are searched in the st
 `Reading` rewrites it. Words have a search of their own, so their needles serve estimates.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable

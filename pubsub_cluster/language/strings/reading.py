@@ -13,8 +13,6 @@ A version that equals the one before it is left out, so most texts have only one
 For ``matches words``, three more versions are like the third, but `regrouped`: "wifi 6" for "Wi-Fi6".
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache, lru_cache
 from itertools import groupby

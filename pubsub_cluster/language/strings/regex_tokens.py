@@ -1,7 +1,5 @@
 """Splits a pattern that RE2 has accepted into tokens, to find its literals and to compile it."""
 
-from __future__ import annotations
-
 import re
 
 _NUMBER = "(?:0|[1-9][0-9]{0,8})"

@@ -1,7 +1,5 @@
 """Differences in the spelling of a word that ``stemmed`` and ``ignore accents`` disregard."""
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise
 

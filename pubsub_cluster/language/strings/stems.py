@@ -1,7 +1,5 @@
 """Snowball's stemmers, for ``stemmed``. Stems are never stored, so they may change with the library."""
 
-from __future__ import annotations
-
 import difflib
 import threading
 

@@ -4,8 +4,6 @@ A pattern has *terms*: one if it is a phrase, several if they must be near each 
 *spellings*, which are substrings of a text that a `Reading` has rewritten, apart from `SKIP`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import deque

@@ -9,8 +9,6 @@ rules for word boundaries (UAX #29). Without these modifiers they are two. For `
 *compounds* such as "Wi-Fi" and "Node.js" are joined too.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from itertools import chain, product

@@ -4,8 +4,6 @@ A comparison becomes an `Atom` wherever an atom can express it, because only ato
 comparison becomes a computed predicate. Both forms share this code, so they make the same choice.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Any, Final, Unpack

@@ -1,7 +1,5 @@
 """Reads and writes the areas of rules as GeoJSON (RFC 7946). It takes rings as people draw them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from decimal import Decimal

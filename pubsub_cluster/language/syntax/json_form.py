@@ -29,8 +29,6 @@ An atom with one untagged constant takes a fast path. Everything else takes the 
 the error messages.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import replace

@@ -4,8 +4,6 @@ A tree that was built in Python is sent and stored in this form. Members that ha
 left out, which keeps the result short.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, assert_never
 

@@ -4,8 +4,6 @@ A new rule with such a mistake is refused, so each test is narrow, and each mess
 confirms the literal meaning. The writers of expressions use this module too, so it is cheap to import.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import Final, NamedTuple

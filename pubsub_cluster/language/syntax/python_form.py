@@ -10,8 +10,6 @@ have before an event is there; asking raises `TypeError`. A condition is only a 
 `Condition.expression` is the tree, and everything that takes an expression takes either (`to_expression`).
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta

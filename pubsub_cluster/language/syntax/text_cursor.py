@@ -5,8 +5,6 @@ and `text_form` adds connectives. The cursor knows the current token, so every l
 the text.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -12,8 +12,6 @@ expression's place are the empty conjunction and disjunction. ``AND (x)`` is the
 operands; the writer uses it for connectives of one operand.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_depth

@@ -3,8 +3,6 @@
 These only add advice to the errors of the text and JSON parsers; they do not change what parses.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterable, Sequence
 from typing import Final

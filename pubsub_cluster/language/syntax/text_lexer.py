@@ -5,8 +5,6 @@ names hold letters, digits and ``_ . - $ @ :`` and begin with a letter or one of
 and dates are never taken for names. Any name at all may be written in backquotes.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@
 `text_terms`, and `text_form` joins the predicates with AND, OR and NOT.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, Final, cast
 

@@ -5,8 +5,6 @@ accepted here. `wellformed` refuses arithmetic on constants that are not numbers
 same error.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

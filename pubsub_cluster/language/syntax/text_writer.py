@@ -4,8 +4,6 @@
 so that a rule which was printed can be subscribed again.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, assert_never
 

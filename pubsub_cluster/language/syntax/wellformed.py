@@ -5,8 +5,6 @@ Python forms share them, so the same mistake gets the same error in each form. T
 input having passed them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
 from typing import Any, Final, assert_never

@@ -5,8 +5,6 @@ mistake, or whether its author has confirmed it. `confirm` adds such confirmatio
 its meaning.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import pairwise

@@ -5,8 +5,6 @@ kernel per worker, and the ratio is taken per round. Single events follow a fixe
 counts from the scheduled time to avoid coordinated omission.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import gc

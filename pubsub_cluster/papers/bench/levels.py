@@ -5,8 +5,6 @@ rows, including encoding. See `papers.bench.cluster_level` for the cluster level
 production tuner and builder, and every timed pass verifies each event's matches.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ A slow baseline gets fewer events. One that builds slowly gets a subset of the s
 product is reloaded with that subset so that ratios compare equal work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple

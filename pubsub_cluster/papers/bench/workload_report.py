@@ -5,8 +5,6 @@ first events, and against the recorded total if there is one. Product and baseli
 in turn, and every pass is compared with the verified matches.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

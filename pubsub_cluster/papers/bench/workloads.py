@@ -3,8 +3,6 @@
 Start with `WORKLOADS` and `Workload` below, then `rules` for the data representation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple, Protocol

@@ -10,8 +10,6 @@ built to match a subscription.
 `UNCLIPPED` is the other reading, in which those ranges lie beyond the events.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ matches by chance (a check that never sees a match is weak), so one event in `PL
 middles of some subscription's ranges and matches at least that one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

@@ -19,8 +19,6 @@ The paper has 1,000 subscriptions at 600 nodes. Any number of subscriptions and 
 distributions; `narrowing` divides all lengths, so that an event matches few of a million.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

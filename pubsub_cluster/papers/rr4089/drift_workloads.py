@@ -9,8 +9,6 @@ DRIFT-SCHEMA: one fixed and four free equalities on 16 of 32 attributes, later o
 DRIFT-SKEW: W0; later the first fixed attribute draws 2 values instead of 35, in subscriptions and events.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

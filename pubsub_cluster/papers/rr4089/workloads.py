@@ -5,8 +5,6 @@ attributes in every subscription) and the others on attributes drawn without rep
 Values are 1..domain, drawn uniformly; events have every attribute.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

@@ -8,8 +8,6 @@ Subscriptions and events are what the matchers' cores read: `papers.common.match
 and rows.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -10,8 +10,6 @@ Dictionaries do not travel as JSON, because fast JSON encoders write infinities 
 means that the value is missing.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.language.values import Value
 from pubsub_cluster.protocol.batch.decode import (
     column_views,

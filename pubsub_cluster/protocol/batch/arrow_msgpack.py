@@ -5,8 +5,6 @@
 Without this module, publishing NESTED events as an Arrow table takes 2.2 times the CPU time.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -4,8 +4,6 @@ Structs and maps are objects. A null field of a struct is absent, like a null co
 two apart, and adding a field to a table must not change its old rows. Nulls in lists and maps are kept.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 from decimal import Decimal

@@ -3,8 +3,6 @@
 NumPy's own conversion overflows silently.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 An invalid event is rejected by index and does not affect the rest of the batch.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import pairwise

@@ -5,8 +5,6 @@ which keeps the columns independent. Only strings that map to numbers (timestamp
 values) are handled individually, with one conversion per distinct string.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any

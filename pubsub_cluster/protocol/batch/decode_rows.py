@@ -5,8 +5,6 @@ with a value that needs more work (nesting, NaN, a wide integer, a value outside
 Only special events go through `EventReader.flatten`; their values are then merged into the columns.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from itertools import chain, pairwise

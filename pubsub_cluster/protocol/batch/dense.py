@@ -7,8 +7,6 @@ narrowest type that fits, which reduces copying all the way to the worker. Other
 Without this module, streaming W0 column batches to a cluster takes 1.8 times as long.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Array operations find the invalid events; `EventTypes.check` is called only to get their errors.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

@@ -5,8 +5,6 @@ timestamps and dictionaries of these stay arrays; lists, structs and maps become
 (`arrow_values`). A whole decimal is an exact integer, and any other the nearest double.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from typing import Any

@@ -4,8 +4,6 @@
 a Series has already loaded it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads polars frames and series without importing polars."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError

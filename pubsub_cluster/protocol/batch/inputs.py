@@ -1,7 +1,5 @@
 """Recognises the forms in which Python programs pass events."""
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain

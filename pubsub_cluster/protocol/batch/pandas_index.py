@@ -4,8 +4,6 @@ pandas stores a named level as a column, with one exception: evenly spaced integ
 schema's metadata. A level that has no name, or that of a column, is stored under a made-up name.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Annotated, Any

@@ -19,8 +19,6 @@ Only encoding errors are detected here; the cluster validates the events. `pytho
 that JSON lacks.
 """
 
-from __future__ import annotations
-
 import io
 import sys
 from array import array

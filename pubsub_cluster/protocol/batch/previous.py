@@ -4,8 +4,6 @@ It is an ordinary object, so rules, notifications and `explain` need nothing spe
 the values (`coordinator.queues.deduplication.watched`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 msgspec itself handles dataclasses, `Decimal` (the nearest double), `UUID`, `Enum` and the `datetime` types.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 from datetime import date, time, timedelta

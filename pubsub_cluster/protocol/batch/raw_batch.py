@@ -6,8 +6,6 @@ microseconds, enumerated values ranks, hierarchical values pre-order numbers, an
 in `language.values`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Adds hidden attributes (`language.readings`) to a decoded batch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """A small sample of recent events, as they were published, for previews of subscriptions."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections import deque

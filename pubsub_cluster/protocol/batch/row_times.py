@@ -4,8 +4,6 @@ The rows hold microseconds since the epoch, and ``header["times"]`` maps those m
 they stand for depends on the schema, which the publisher does not need to know.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Takes some events of a payload, by range or by position, without re-encoding them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ A *stored event* is the JSON that receivers see. If it has cells, `SEPARATOR` an
 follow. A cluster writes it only from accepted events, whose JSON cannot contain that byte.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

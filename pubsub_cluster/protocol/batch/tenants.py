@@ -3,8 +3,6 @@
 `check_header` refuses the field from clients. Without it, all events belong to the default tenant.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Columns of text without an object per value: NumPy's fixed-width strings become UTF-8."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any, NamedTuple
 

@@ -5,8 +5,6 @@ character boundaries, and flags are 0 or 1. Event contents are validated during 
 a header to its buffers.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Each ``open_`` function returns None for an entry of another kind, and raises `EventError` for a bad one.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable
 from contextlib import suppress

@@ -4,8 +4,6 @@ In binary mode, the event's attributes travel in headers, where rules cannot see
 the same rule matches the event in either mode.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Mapping

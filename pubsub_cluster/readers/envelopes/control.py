@@ -1,7 +1,5 @@
 """Recognises what a service sends besides events: its control messages, and pages without records."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ kcat puts the event into a member of its own record, CloudWatch's console into a
 console consumer after a key. With this module, users can try their rules on such a dump as it is.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

@@ -4,8 +4,6 @@ Those events share the envelope's line number, so that errors still point into t
 the first lines of each block are inspected, and the user is warned of an envelope that stays closed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

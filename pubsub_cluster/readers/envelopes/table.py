@@ -3,8 +3,6 @@
 Only a document with an envelope's marker is decoded, so plain JSON reaches the compiled scanner as it is.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Callable, Iterable, Iterator

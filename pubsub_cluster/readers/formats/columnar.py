@@ -4,8 +4,6 @@ Rows are read a batch at a time and handed on as Arrow tables, so that columns c
 JSON.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 from collections.abc import Iterable, Iterator

@@ -5,8 +5,6 @@ Cells are parsed as text and then cast, because pyarrow's own conversion reads 0
 Without this module, `match` takes 4.2 times the CPU time on the flights as CSV.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ A column's type comes from the schema or from its first values, and decides whic
 does not decide what a cell equals: the cell's other readings go with it (`language.cells`).
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from bisect import bisect_left

@@ -3,8 +3,6 @@
 The standard library finds where each value ends. Values stay as written, so numbers keep their precision.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Generator, Iterator, Sequence

@@ -5,8 +5,6 @@ layout goes through `json_cursor`, which holds one value at a time. Its records 
 instead of by line.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ formats are tried first, and CSV comes late because many other texts have commas
 be read are recognised as well, so that the error can say what the file is.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Both formats share this step, so that a sheet gives the same events as the CSV f
 Rows of totals are left out (`table_totals`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from pubsub_cluster.base.errors import EventError

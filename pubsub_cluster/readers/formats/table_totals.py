@@ -5,8 +5,6 @@ labelled so, all its numbers add up, and nothing else identifies it, as a time d
 doubt it stays: a lost event is worse than a total that is matched.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter, deque

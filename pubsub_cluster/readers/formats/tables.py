@@ -4,8 +4,6 @@ An event must match the same rules in either form. The conversion therefore take
 would lose or spell differently, such as infinities.
 """
 
-from __future__ import annotations
-
 import math
 import posixpath
 import re

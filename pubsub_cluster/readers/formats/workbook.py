@@ -5,8 +5,6 @@ is read like the CSV file that it would be saved as. Unless the options name a s
 hidden and empty sheets, and over covers without a table.
 """
 
-from __future__ import annotations
-
 import zipfile
 from collections.abc import Callable, Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ The stored value alone does not say what the user sees. The number format decide
 day, whether a code has leading zeros, and whether 0.95 is 95%. Numbers keep only Excel's own digits.
 """
 
-from __future__ import annotations
-
 import datetime
 import math
 import re

@@ -9,8 +9,6 @@ as long, and warns, which only a filter for the whole process can hide. calamine
 and formulas without a result, and allocates the whole rectangle of a sparse sheet.
 """
 
-from __future__ import annotations
-
 import contextlib
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """Parses the records of the Linux audit log: raw, enriched, or as `ausearch -i` prints them."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from typing import Any

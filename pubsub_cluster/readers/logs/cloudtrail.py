@@ -1,7 +1,5 @@
 """Restores CloudTrail records from the tables of Athena and of the console's event history."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from typing import Any

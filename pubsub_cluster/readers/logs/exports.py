@@ -3,8 +3,6 @@
 The export's own fields stay, so rules and field mappings that name them still work.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS

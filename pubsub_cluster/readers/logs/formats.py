@@ -4,8 +4,6 @@ The other modules of this package parse single records; this module finds the re
 looks at several lines, because a log may begin with a partial line or a banner.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Finds when and where an event happened."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

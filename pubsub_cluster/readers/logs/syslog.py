@@ -1,7 +1,5 @@
 """Parses syslog lines (traditional, ISO time or RFC 5424), including Sysmon for Linux and auditd."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

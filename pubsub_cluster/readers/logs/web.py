@@ -1,7 +1,5 @@
 """Parses web server logs: the common and combined formats of Apache and nginx, and W3C (IIS, CloudFront)."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 from urllib.parse import unquote

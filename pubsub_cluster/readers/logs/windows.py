@@ -1,7 +1,5 @@
 """Flattens a Windows event, given as XML or as one of the JSON renditions of that XML."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 from xml.etree import ElementTree

@@ -3,8 +3,6 @@
 The ingest pipelines move fields from ``winlog.event_data`` to ECS names that depend on the event.
 """
 
-from __future__ import annotations
-
 import re
 
 from pubsub_cluster.readers.logs.windows import Event, as_list, as_object, merged

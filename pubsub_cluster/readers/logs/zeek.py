@@ -1,7 +1,5 @@
 """Parses Zeek's tab-separated logs into the events that its JSON writer would give."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds the templates in a cloud assembly, the folder ``cdk.out`` that the AWS CDK writes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path, PurePosixPath

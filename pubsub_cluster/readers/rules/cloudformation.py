@@ -4,8 +4,6 @@ The properties of a resource may contain functions, which `intrinsics` evaluates
 the resource that SAM would generate. A rule that cannot be read gives an error that names its resource.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Splits a document that holds several rules into their items."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import starmap
 from typing import Any

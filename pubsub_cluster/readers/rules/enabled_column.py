@@ -1,7 +1,5 @@
 """Reads the cells of a table's column ``enabled``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError

@@ -3,8 +3,6 @@
 A file may be skipped only if it is known to hold no rules: `apply` removes the rules that it does not find.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Iterable, Iterator, Sequence

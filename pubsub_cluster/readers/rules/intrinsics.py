@@ -4,8 +4,6 @@ A value that is known only on deployment is not guessed. It raises `Unresolved`,
 the user can supply it. The work for one template is limited, because nested substitutions grow exponentially.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -4,8 +4,6 @@ Its start is read on trial. That alone does not decide: ``x = 1`` in a script is
 the example in a README.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from collections import Counter

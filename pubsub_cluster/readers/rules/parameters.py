@@ -1,7 +1,5 @@
 """The values that a user gives for what a template leaves open until it is deployed."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads and writes the cells of a table's column ``queue``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Leaves out the disabled copy of an EventBridge rule, as the export of a standby region has it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, TypeAlias
 

@@ -4,8 +4,6 @@ Terraform has already evaluated the configuration there, so no HCL has to be par
 converted to the names of AWS's API, and attributes that are marked as sensitive are left out.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads the dates of ``valid_from`` and ``valid_until`` from cells, and in the formats that the user gave."""
 
-from __future__ import annotations
-
 import re
 
 from pubsub_cluster.base.errors import ExpressionError, WindowError

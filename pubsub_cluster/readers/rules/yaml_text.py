@@ -6,8 +6,6 @@ Values are built from the parser's events. PyYAML's own loaders follow YAML 1.1,
 Errors and notes quote no value, alias or tag, because it may be a webhook's header value.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterator

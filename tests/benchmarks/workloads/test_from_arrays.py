@@ -1,7 +1,5 @@
 """Converted workloads mean what their arrays mean."""
 
-from __future__ import annotations
-
 from random import Random
 
 import orjson

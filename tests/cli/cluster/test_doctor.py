@@ -1,7 +1,5 @@
 """`doctor`: individual checks and the overall result."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

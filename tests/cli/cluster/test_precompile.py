@@ -1,7 +1,5 @@
 """After ``precompile`` nothing else compiles, even when the cache has been moved and is read-only."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

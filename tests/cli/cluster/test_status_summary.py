@@ -1,7 +1,5 @@
 """The health verdict, and a summary that fits one screen."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`apply`, `sets`, `pause` and `resume` against a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Line input of commands: compressed files, byte order marks and slow pipes."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

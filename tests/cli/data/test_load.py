@@ -1,7 +1,5 @@
 """Reading subscriptions and events from files, with a client that records instead of sending."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

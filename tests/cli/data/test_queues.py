@@ -1,7 +1,5 @@
 """The `queue` commands against a real cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The demo: its event stream, its check against the naive matcher, and a full run."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Results as text: numbers, tables, nested results and the progress line."""
 
-from __future__ import annotations
-
 import pytest
 from rich.cells import cell_len
 from rich.console import Console

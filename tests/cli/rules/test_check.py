@@ -1,7 +1,5 @@
 """`check`, `manual`, and warnings and previews through the commands and both clients."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from datetime import UTC, datetime

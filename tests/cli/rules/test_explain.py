@@ -1,7 +1,5 @@
 """The command `explain` and the explanations behind it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

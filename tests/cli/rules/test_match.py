@@ -1,7 +1,5 @@
 """The command `match`: output, errors and exit codes, with a real engine."""
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io

@@ -1,7 +1,5 @@
 """`match` on cloud and network log exports, and on input that has none of the rules' fields."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

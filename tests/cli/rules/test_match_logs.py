@@ -1,7 +1,5 @@
 """`match` on logs and Sigma rules as analysts have them. The files in tests/data/logs are made up."""
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io

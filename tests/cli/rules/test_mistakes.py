@@ -1,7 +1,5 @@
 """The commands and a cluster refuse a new mistyped rule, and keep a stored one."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """``load --format sigma``: the dry-run report and the requests, with a recording client."""
 
-from __future__ import annotations
-
 import builtins
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The client's state machine, without sockets and with a simulated clock."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Notifications from several paths are delivered in order and once, and losses are counted."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

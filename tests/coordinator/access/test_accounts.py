@@ -1,7 +1,5 @@
 """Account files, credentials, the rate quota and the audit log, without a cluster."""
 
-from __future__ import annotations
-
 import json
 import logging
 import time

@@ -1,7 +1,5 @@
 """Rights, tenants and quotas in a running cluster, over the local socket and over TCP."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

@@ -1,7 +1,5 @@
 """No owner or tenant takes the outbox, or a backlog quota, from the others."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A publisher that is confined to one owner learns only of that owner's matches."""
 
-from __future__ import annotations
-
 import pytest
 
 from pubsub_cluster.base.errors import ProtocolError

@@ -1,7 +1,5 @@
 """One tenant cannot use up the stores and slots that all share."""
 
-from __future__ import annotations
-
 import time
 
 import orjson

@@ -1,7 +1,5 @@
 """A webhook does not outlast its account's rights, and a resent command keeps its secret after a restart."""
 
-from __future__ import annotations
-
 import contextlib
 from types import SimpleNamespace
 

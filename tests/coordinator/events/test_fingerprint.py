@@ -1,7 +1,5 @@
 """A batch's content is recognised across restarts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Coalescing of small publications: which may be combined, in what order, and the resulting chunk."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The limits of `PublisherOrder`; `tests/integration/test_publisher_order.py` tests the order itself."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

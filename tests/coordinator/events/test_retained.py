@@ -1,7 +1,5 @@
 """The limits on retained events, and the ordering of batches and queries in the coordinator."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Describing subscriptions: expressions as written, by id and page by page."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import sqlite3

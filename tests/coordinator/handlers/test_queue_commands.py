@@ -1,7 +1,5 @@
 """Each action that changes a queue is on the disk at its reply, and is recognised after a restart."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import sqlite3

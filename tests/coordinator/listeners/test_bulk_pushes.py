@@ -1,7 +1,5 @@
 """Bulk pushes and the stream of all owners, from the dispatcher to decoded notifications."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pytest

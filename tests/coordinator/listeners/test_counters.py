@@ -1,7 +1,5 @@
 """Counters of subscriptions, owners and groups, against plain ones."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 import numpy as np

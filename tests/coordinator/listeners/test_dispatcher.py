@@ -1,7 +1,5 @@
 """The notifications of a publication against a plain reference, and the dispatcher's pushes."""
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from typing import Any

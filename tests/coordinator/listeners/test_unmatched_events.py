@@ -1,7 +1,5 @@
 """Unmatched events: which are sent, how many, and how losses are counted."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Snapshots, compaction and backups recover the same subscriptions after any kill or damage."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

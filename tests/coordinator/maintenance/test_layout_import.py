@@ -1,7 +1,5 @@
 """Importing a layout folder into the change log: atomic, and only into an empty log."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The maintenance process beside a running coordinator, and the tasks that it refuses."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The maintenance service: tasks are refused, started, retried after a death and reported."""
 
-from __future__ import annotations
-
 import io
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Queues, accounts and quotas in a backup, without a cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The routing of matches to queues, against a plain reference."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import uuid

@@ -1,7 +1,5 @@
 """Leases of a named queue against a plain model, through restarts."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import NamedTuple

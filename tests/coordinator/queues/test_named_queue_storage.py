@@ -1,7 +1,5 @@
 """Named queues with a real outbox file: reading, damage, limits and migration."""
 
-from __future__ import annotations
-
 import sqlite3
 import zlib
 from contextlib import closing

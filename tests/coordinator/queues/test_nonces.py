@@ -1,7 +1,5 @@
 """What keeps the webhook ids of different notifications apart is stored with them."""
 
-from __future__ import annotations
-
 import shutil
 
 import msgspec

@@ -1,7 +1,5 @@
 """The outbox of durable receivers: a stateful test against a plain model, and edge cases."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pytest

@@ -1,7 +1,5 @@
 """A durable receiver and the outbox together: either may die, and nothing is lost or delivered twice."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import settings

@@ -1,7 +1,5 @@
 """The outbox counts whatever it loses, and loses nothing to a reused batch id."""
 
-from __future__ import annotations
-
 import sqlite3
 import subprocess
 import sys

@@ -5,8 +5,6 @@ skip and discard, queues fill up, the service restarts or is killed, and its def
 directory. Whatever happens, a notification that its consumer would accept is delivered, and never dies.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

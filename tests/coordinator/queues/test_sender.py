@@ -1,7 +1,5 @@
 """Durable receivers of one connection share pushes and acknowledgements."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pytest

@@ -1,7 +1,5 @@
 """Durable receivers with a real outbox file and no sockets: storage, delivery and recovery."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Scheduler examples: partitions, repeated deaths, failing builds, waiting batches and fairness."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import msgspec

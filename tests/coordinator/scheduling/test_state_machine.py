@@ -4,8 +4,6 @@ The model plays the processes: workers receive their messages in order, answer i
 die at any moment. Invariants are checked after each step and at the end.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The change log: group commit, replay, and failures that leave no gap."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import sqlite3

@@ -1,7 +1,5 @@
 """Checksums and gapless versions in the change log, the watermarks and the JSON files."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import struct

@@ -1,7 +1,5 @@
 """Requests resent after a restart: stored changes are answered, the rest are applied."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Both stores on a volume that fills and empties. The volume is simulated, so this needs no mount."""
 
-from __future__ import annotations
-
 import os
 import select
 import sqlite3

@@ -1,7 +1,5 @@
 """Backpressure on changes, against a simulated cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

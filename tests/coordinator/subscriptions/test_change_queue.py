@@ -1,7 +1,5 @@
 """The change queue: fairness between connections, group commits and refusals."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Refused changes are freed without the cycle collector, which the coordinator hardly runs."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from typing import Any

@@ -1,7 +1,5 @@
 """A large `apply` does bounded work in each turn of the loop, and shows all of its changes or none."""
 
-from __future__ import annotations
-
 import math
 import select
 from collections import Counter

@@ -1,7 +1,5 @@
 """Children are started when due, and again after a failed spawn."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

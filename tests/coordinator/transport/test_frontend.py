@@ -1,7 +1,5 @@
 """The clients' socket: what is received in one turn of the coordinator's loop."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Refusals are summarised, and none goes uncounted."""
 
-from __future__ import annotations
-
 import pytest
 
 from pubsub_cluster.coordinator.transport.refusal_log import INTERVAL_S, RefusalLog

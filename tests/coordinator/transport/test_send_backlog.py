@@ -1,7 +1,5 @@
 """The backlog of slow peers is bounded, per peer and in total, and does not affect others."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Expensive events get a new sample and a build, without waiting for the periodic one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports

@@ -1,7 +1,5 @@
 """Imported statistics are validated and copied, survive restarts and can be cleared."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

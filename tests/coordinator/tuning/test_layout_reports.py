@@ -1,7 +1,5 @@
 """The workers' observed costs of a layout, beside the tuner's estimate."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """When the policy requests a new generation."""
 
-from __future__ import annotations
-
 import pytest
 
 from pubsub_cluster.coordinator.tuning.rebuild_policy import DELTA_ROWS_MIN, RebuildPolicy

@@ -1,7 +1,5 @@
 """Runtime settings are stored, reported and reset; one that cannot be stored is not applied."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A cluster delivers to loopback servers. `queue_resume` ends retry delays, so no test waits for one."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

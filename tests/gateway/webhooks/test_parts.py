@@ -1,7 +1,5 @@
 """Signatures, retry delays, batching and leases."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Requests to loopback servers. Names are resolved by a table, never by the system."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

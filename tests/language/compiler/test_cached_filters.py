@@ -1,7 +1,5 @@
 """SQL, SNS and ANY get the same forms, warnings and errors from the caches as from the general compiler."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable

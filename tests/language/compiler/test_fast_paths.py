@@ -1,7 +1,5 @@
 """Whichever way a rule is compiled, it gets the general compiler's form, warnings and errors."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from functools import partial

@@ -1,7 +1,5 @@
 """The fast path over a rule's bytes agrees with the general path, or declines."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

@@ -1,7 +1,5 @@
 """The JSON fast path agrees with the general path, also with warm caches."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

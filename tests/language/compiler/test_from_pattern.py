@@ -1,7 +1,5 @@
 """The fast path for EventBridge patterns agrees with the general path, or declines."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from random import Random

@@ -1,7 +1,5 @@
 """Templates give the general compiler's normal form, or its error, whatever the constants are."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import re

@@ -1,7 +1,5 @@
 """The fast paths for text rules give the parser's normal form, or the parser's error."""
 
-from __future__ import annotations
-
 import random
 
 import orjson

@@ -1,7 +1,5 @@
 """Normal forms are equivalent to their expressions, folded, and counted before expansion."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """Normalisation refuses unknown names, and constants and comparisons that do not suit their attributes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Service Bus filters, and the forms and warnings that SQL selectors share with them."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import random

@@ -1,7 +1,5 @@
 """Two arrays compare as the pairwise definition says, without trying every pair."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable

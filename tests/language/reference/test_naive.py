@@ -1,7 +1,5 @@
 """The naive matcher on its own: each rule of the semantics once, by hand, and laws that must hold."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

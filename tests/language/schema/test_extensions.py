@@ -1,7 +1,5 @@
 """Event types and the rules that extend them (LESUB, event and integration model)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

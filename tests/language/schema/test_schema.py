@@ -1,7 +1,5 @@
 """Declarations, and the canonical form of values under them."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from datetime import UTC, datetime, timedelta, timezone

@@ -1,7 +1,5 @@
 """Text tests against slow, obvious oracles, and the refusals of patterns."""
 
-from __future__ import annotations
-
 import functools
 import re
 

@@ -1,7 +1,5 @@
 """The JSON form: valid expressions round-trip, and invalid ones are refused by name."""
 
-from __future__ import annotations
-
 import copy
 import json
 from typing import Any

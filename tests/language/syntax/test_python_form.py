@@ -1,7 +1,5 @@
 """Expressions in Python's syntax: the same trees as the other forms, and mistakes that would be silent."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Any
 

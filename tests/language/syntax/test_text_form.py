@@ -1,7 +1,5 @@
 """The text form: parsing, formatting as its inverse, and error positions."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 

@@ -1,7 +1,5 @@
 """Expressions as conjunctions of comparisons: shortest forms, and the naive matcher's answers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A matcher from the papers, plugged in as the cluster's engine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

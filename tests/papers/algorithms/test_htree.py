@@ -1,7 +1,5 @@
 """H-Tree, Tama and Simple: kernels against the paper's definitions, cores against a scan, examples."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """LESUB's counting matchers: cores against brute force, kernels against references, work counters."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import sys

@@ -1,7 +1,5 @@
 """LESUB's trees and tables: against brute force and reference kernels, and their invariants."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

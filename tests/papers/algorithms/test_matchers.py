@@ -1,7 +1,5 @@
 """Every matcher from the papers, on the vectors that it supports and against the naive matcher."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The index of distinct predicates: kernels against references, numbering, reference counts and reuse."""
 
-from __future__ import annotations
-
 import copy
 import math
 from typing import Any

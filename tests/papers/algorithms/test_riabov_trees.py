@@ -1,7 +1,5 @@
 """Packed trees: kernels against references, S-tree invariants (RIABOV-02 to -06, -08), curve and forest."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """RR-4089's matchers: cores against brute force, kernels against references, clustering invariants."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

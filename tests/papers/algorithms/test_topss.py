@@ -1,7 +1,5 @@
 """TOPSS's matchers: kernels against references, cores against brute force, numbering, limits, queries."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable

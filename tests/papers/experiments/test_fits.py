@@ -1,7 +1,5 @@
 """Linear and power-law fits."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

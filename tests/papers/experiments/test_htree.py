@@ -1,7 +1,5 @@
 """HTREE's experiments at tiny sizes: every claim is decided once, and the untimed ones hold."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

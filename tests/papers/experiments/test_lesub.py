@@ -1,7 +1,5 @@
 """LESUB's experiments at tiny sizes: each claim on a matcher is decided once, and exact ones hold."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """RIABOV's experiments: message costs, interested receivers and verdicts."""
 
-from __future__ import annotations
-
 import csv
 import itertools
 import json

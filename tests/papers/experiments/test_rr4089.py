@@ -1,7 +1,5 @@
 """RR-4089's experiments at small sizes: every claim is decided once, and the untimed ones hold."""
 
-from __future__ import annotations
-
 import csv
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """TOPSS's workloads and experiments: the generated data and the verdicts."""
 
-from __future__ import annotations
-
 import csv
 import importlib.util
 import json

@@ -1,7 +1,5 @@
 """Noise, labelled causes and the check that a mechanism ran."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

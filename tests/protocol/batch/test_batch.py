@@ -1,7 +1,5 @@
 """Payloads round-trip in all formats, and a bad event affects no other."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import math

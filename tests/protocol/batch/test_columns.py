@@ -1,7 +1,5 @@
 """Columns without an object per value: NumPy strings and Arrow arrays give the payload that lists give."""
 
-from __future__ import annotations
-
 import datetime
 import importlib.util
 from typing import Any

@@ -1,7 +1,5 @@
 """Columns of pandas give the payload that lists with None give."""
 
-from __future__ import annotations
-
 import datetime
 import importlib.util
 from typing import Any

@@ -1,7 +1,5 @@
 """A slice of a payload equals a payload built from those events."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

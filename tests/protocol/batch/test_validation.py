@@ -1,7 +1,5 @@
 """Inconsistent, damaged and unaligned payloads are refused or decode to valid batches."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The broadcast ring: records round-trip, and are either read whole or detected as missed."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Counters are readable from another process, continued by a successor, and never decrease."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

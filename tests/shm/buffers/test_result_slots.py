@@ -1,7 +1,5 @@
 """Result slots are separate, and pages come back as copies."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The batch slab: payloads round-trip, and a full slab refuses."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import uuid

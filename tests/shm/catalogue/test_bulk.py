@@ -1,7 +1,5 @@
 """Rows appended as columns are the rows that `append_many` would have made."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given, settings

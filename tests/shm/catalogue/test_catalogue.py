@@ -1,7 +1,5 @@
 """The catalogue: appended rows read back in any process, and a failed append changes nothing."""
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Epochs without processes: copies against a fresh load, changes and moves against a dictionary."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import itemgetter
 from typing import Any

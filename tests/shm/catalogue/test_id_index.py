@@ -1,7 +1,5 @@
 """The index of text ids against a dictionary."""
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 import pytest

@@ -1,7 +1,5 @@
 """Packing the catalogue keeps live rows unchanged and drops the rest."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """The table of columns: offsets never overlap, segments of another table are refused, the page is current."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A stamp that differs in any field is refused with the expected and the actual value."""
 
-from __future__ import annotations
-
 import os
 import uuid
 from collections.abc import Iterator

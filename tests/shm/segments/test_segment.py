@@ -1,7 +1,5 @@
 """Shared-memory pitfalls, each tested with a real process."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Configurations: what is refused, and the map from labels to slices."""
 
-from __future__ import annotations
-
 import pytest
 
 from pubsub_cluster.base.errors import LimitError

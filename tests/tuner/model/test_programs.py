@@ -1,7 +1,5 @@
 """Programs as steps: equivalent to the postfix code, each literal tested once, decisive ones first."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

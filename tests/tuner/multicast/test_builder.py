@@ -1,7 +1,5 @@
 """Multicast groups: the grid is chosen to distinguish owners, and every interested owner is a member."""
 
-from __future__ import annotations
-
 import uuid
 from typing import Any
 

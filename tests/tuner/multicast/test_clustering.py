@@ -1,7 +1,5 @@
 """Grouping cells, against the definitions over sets and the paper's claims."""
 
-from __future__ import annotations
-
 import random
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Groups over a grid: owners' interests by cell, the kept cells, and each event's group."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The builder's choice of tables, from the catalogue through the greedy algorithm to the layout."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

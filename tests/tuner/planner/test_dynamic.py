@@ -1,7 +1,5 @@
 """The dynamic algorithm: RR-4089, section 4, definition by definition, against plain recomputation."""
 
-from __future__ import annotations
-
 import itertools
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Frozen tables survive changes, new labels, new epochs and large catalogues, also with cells."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The greedy configuration: example 3.1 of RR-4089 in figures, small cases against the optimum, bounds."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from typing import ClassVar

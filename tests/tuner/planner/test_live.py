@@ -1,7 +1,5 @@
 """Tables maintained across generations: layouts of a changing catalogue agree with brute force."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import threading

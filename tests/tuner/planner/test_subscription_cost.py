@@ -1,7 +1,5 @@
 """Expected costs by subscription: their sum, and what makes one expensive."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

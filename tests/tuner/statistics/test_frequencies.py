@@ -1,7 +1,5 @@
 """Frequencies are the same however the events are split and counted."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections import Counter

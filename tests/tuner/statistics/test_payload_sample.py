@@ -1,7 +1,5 @@
 """The sample copies bytes, decodes only what a catalogue names, and is bounded."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """Label statistics from a sample of events."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The measured constants are positive and complete, and the timed kernels give correct results."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

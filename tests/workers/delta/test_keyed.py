@@ -1,7 +1,5 @@
 """The keyed delta: which rows it holds, growth, choice of pairs, removals and older tasks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -6,8 +6,6 @@ bit, in every mode: compiled, not compiled (``NUMBA_DISABLE_JIT=1``) and with bo
 are here, and the leaves that carry rules.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW

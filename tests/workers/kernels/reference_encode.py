@@ -1,7 +1,5 @@
 """What the encoding kernels must do, in plain Python; see `reference`."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import struct

@@ -1,7 +1,5 @@
 """Plain, slow versions of the keyed delta's kernels, without regard to order or memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind

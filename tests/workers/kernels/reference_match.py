@@ -1,7 +1,5 @@
 """What the matching kernel must do, in plain Python: see `reference`."""
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_right
 from typing import Any

@@ -1,7 +1,5 @@
 """The encoder from every form of a batch against the encoder of decoded values."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """The cache of compiled kernels never serves stale, damaged or foreign code."""
 
-from __future__ import annotations
-
 import ast
 import os
 import shutil

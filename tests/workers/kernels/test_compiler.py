@@ -1,7 +1,5 @@
 """The shortened compiler pipeline computes what Numba's own does, and its results are cached correctly."""
 
-from __future__ import annotations
-
 import gc
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The timed kernels agree with plain NumPy, so no step is optimised away."""
 
-from __future__ import annotations
-
 import itertools
 
 import numpy as np

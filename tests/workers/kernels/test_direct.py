@@ -1,7 +1,5 @@
 """Direct evaluation of delta rows: against the naive matcher, and its hand-over to bitmaps."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Encoding kernels against `reference`."""
 
-from __future__ import annotations
-
 from types import ModuleType
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Kernels of the keyed delta against `reference_keyed`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """LIKE in the kernel gives the naive matcher's answers."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """A decoded projection equals the decoded line restricted to the read fields."""
 
-from __future__ import annotations
-
 import json
 from itertools import pairwise
 from typing import Any, NamedTuple

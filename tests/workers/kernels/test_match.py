@@ -1,7 +1,5 @@
 """The match kernel against `reference`, on layouts of random subscriptions; and its rules."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

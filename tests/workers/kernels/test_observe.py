@@ -1,7 +1,5 @@
 """The observed work of matching, against the clusters that the plain reference visits."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The scanners of rows against `decode_payload`: the same values, the same refusals, event by event."""
 
-from __future__ import annotations
-
 import json
 import math
 from fractions import Fraction

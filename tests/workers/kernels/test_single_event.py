@@ -1,7 +1,5 @@
 """The single-event path against the naive matcher: layout, delta, removals, windows and order."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

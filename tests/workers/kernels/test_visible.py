@@ -1,7 +1,5 @@
 """The visibility filter on a batch's matches, against `reference`."""
 
-from __future__ import annotations
-
 import random
 from types import ModuleType
 from typing import Any

@@ -5,8 +5,6 @@ constant of the code space, now between two constants; atoms stand alone, negate
 threes. Events have none, one or several values. Layout and delta must both agree with the naive matcher.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Engine edge cases: growing output, the match limit, generations and blocks of events."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The engine against the naive matcher: layout, delta and both, for any partitions and shards."""
 
-from __future__ import annotations
-
 import numpy as np
 from hypothesis import given, settings
 from hypothesis import strategies as st

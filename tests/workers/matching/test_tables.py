@@ -1,7 +1,5 @@
 """Layouts with tables against the naive matcher: any configuration, shards, several values, equal keys."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

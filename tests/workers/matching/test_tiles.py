@@ -1,7 +1,5 @@
 """Columns encoded and matched in tiles, against their decoded values matched at once."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

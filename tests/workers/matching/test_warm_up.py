@@ -1,7 +1,5 @@
 """Processes that start together share the compiling of kernels."""
 
-from __future__ import annotations
-
 import functools
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Retained events: blocks against the naive matcher, the store against its bounds, the vectors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

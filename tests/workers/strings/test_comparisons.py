@@ -1,7 +1,5 @@
 """Comparing two attributes of an event, against trying all pairs."""
 
-from __future__ import annotations
-
 import operator
 from typing import Any
 

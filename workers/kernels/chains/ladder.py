@@ -6,8 +6,6 @@ changes. A rung's *code* is a hash of its attribute and of the key that its clau
 bits of its value. Codes that collide, and values that are rounded alike, only add rows to test.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Turns the matches and changes of each chain's events into runs; see `shm.buffers.match_runs`."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1

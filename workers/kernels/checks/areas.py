@@ -1,7 +1,5 @@
 """Tests a point against a stored area, as `language.areas` defines both."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.language.areas import AREA_MARK, HEADER_SIZE_BYTES, POSITION_SIZE_BYTES
 from pubsub_cluster.workers.kernels._jit import leaf, routine

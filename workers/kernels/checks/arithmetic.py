@@ -6,8 +6,6 @@ operand has too many digits or a fraction grows too large, the register holds a 
 error. That still decides nearly every comparison, and the naive matcher takes those that are too close.
 """
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Adds the labels of computed attributes to encoded events."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import F8, I1, I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, routine
 from pubsub_cluster.workers.kernels.checks.instructions import FAILS, NEAR_RATIO, NEAR_VALUE, UNDECIDED

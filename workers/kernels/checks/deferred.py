@@ -4,8 +4,6 @@ If a row has one clause, the index has tested all its other literals. If it has 
 we do not know which part of it held, so all of it is evaluated.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I1, I4, I8, U1, U4

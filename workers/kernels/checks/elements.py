@@ -4,8 +4,6 @@ The values of one event are put into a hash table with chaining. A chain may hav
 harmless: the whole condition is still tested on each element that it leads to.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (

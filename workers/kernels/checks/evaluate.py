@@ -1,7 +1,5 @@
 """Runs the checks of candidate matches on the outline of their events."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource

@@ -5,8 +5,6 @@ one is the program's verdict. It reads the entries called `NAME` in the *scope* 
 depth 0, and an element below. `CONSTANT` counts from the subscription's first constant.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Distances between points, as `language.reference.computed` defines them."""
 
-from __future__ import annotations
-
 import math
 
 from pubsub_cluster.base.arrays import F8

@@ -3,8 +3,6 @@
 This is `language.arithmetic.sides_compare`, so for ``!=`` no two values may be equal either.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I1, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (

@@ -9,8 +9,6 @@ requires. Python writes the screen when it is first asked about a test. Once a t
 regular expression, Python compiles it, and the kernel tests it too (see `strings.regex`).
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (

@@ -1,7 +1,5 @@
 """Finds the checks of candidate rows. A row is read from the catalogue when it first is a candidate."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I1, I4, I8, U4

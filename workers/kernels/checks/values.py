@@ -1,7 +1,5 @@
 """Tests of one value against constants or another value."""
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from pubsub_cluster.base.arrays import U1

@@ -8,8 +8,6 @@ the layout's matches by a counting sort.
 Predicate 0 is constant true. Bits past the last event are undefined and never read.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel
 from pubsub_cluster.workers.kernels.prefetch import prefetch

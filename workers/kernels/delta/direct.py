@@ -9,8 +9,6 @@ A row's guard (`guards`) usually spares evaluating it.
 Work is counted in *steps* of about one comparison, and the kernel gives up when its budget is spent.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1

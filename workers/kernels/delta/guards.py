@@ -4,8 +4,6 @@ A row requires the values of its equalities, and the *grams* (runs of four bytes
 marks the hashes of its values and grams. A row can only match if all its hashes are marked.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I1, I4, U1

@@ -4,8 +4,6 @@ Two events are in flight: the lists of the next one are prefetched while this on
 intervals stored in a list reject most clauses without reading their literals.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8, U1, U4
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf, routine
 from pubsub_cluster.workers.kernels.delta.keyed_tables import (

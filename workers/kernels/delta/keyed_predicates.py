@@ -7,8 +7,6 @@ The result is `NO_TEST` if labels cannot decide the predicate:
 - It is a range on an attribute whose gaps all share one label (HASH in `kernels.encoding.lookup`).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8

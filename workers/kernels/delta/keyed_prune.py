@@ -1,7 +1,5 @@
 """Compacts the keyed delta by copying its live rows, which is much cheaper than adding them again."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.delta.keyed_rows import move_entry

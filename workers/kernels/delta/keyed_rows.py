@@ -4,8 +4,6 @@ Each clause is listed under its most selective key: one equality, or two on a ch
 Selectivity assumes uniformly distributed labels. Rows that cannot be keyed are returned in `left`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U4

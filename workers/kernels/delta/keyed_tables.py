@@ -5,8 +5,6 @@ Each key has a contiguous list of clauses in `entry`. A full list moves to a reg
 other arrays are append-only.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U4

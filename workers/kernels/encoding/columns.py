@@ -7,8 +7,6 @@ cannot predict one line from each of many columns.
 Integers of every width are read as eight bytes and shifted, so the payload needs eight bytes of padding.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL, MISSING_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf

@@ -5,8 +5,6 @@ For values grouped by attribute, `encode_numbers`, `encode_texts` and `encode_bo
 read-only contiguous arrays (`workers.kernels.inputs`).
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf

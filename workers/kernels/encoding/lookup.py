@@ -8,8 +8,6 @@
 `workers.encoding.lookups` chooses the method.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U8

@@ -1,7 +1,5 @@
 """Argument groups that the matching kernels pass to their helpers. Compiled code builds them at no cost."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U2

@@ -4,8 +4,6 @@ Each mirrors a stage of `probe` or `check`, and `workers.calibration.measure` ti
 They return a count so that the compiler cannot remove the work.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.shm.index.blob import LINE_WORDS
 from pubsub_cluster.workers.kernels._jit import kernel

@@ -7,8 +7,6 @@ literal costs one byte load, an interval is compared with the attribute's label,
 For a multi-valued attribute (`SEVERAL`), a literal holds if any label passes, and a negated one if none does.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,

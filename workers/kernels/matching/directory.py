@@ -4,8 +4,6 @@ The nodes are stored in depth-first order, and each knows where its subtree ends
 no stack, and one position is enough to resume it after a section has been checked.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.shm.index.blob import (
     BOUND_OUTSIDE,

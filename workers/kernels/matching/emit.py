@@ -4,8 +4,6 @@ Small sections of common shapes are checked and emitted in one branch-free pass.
 block prefilter (see `prefilter`) are emitted later, after their exact check.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.shm.index.blob import (
     BYTE_MAX,

@@ -1,7 +1,5 @@
 """Copies the ids of matched rows into one text, which Python splits much faster than it could slice them."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I8, U1, U4
 from pubsub_cluster.workers.kernels._jit import kernel
 

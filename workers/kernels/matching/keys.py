@@ -1,7 +1,5 @@
 """Enumerates a table's keys for an event that has several digits for some part (see `probe`)."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT
 from pubsub_cluster.workers.kernels._jit import leaf, routine

@@ -12,8 +12,6 @@ Two events are in flight: stages 1 and 2 of the next event run between stages 3 
 stamps ensure that a row is emitted, and a program evaluated, at most once.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.index.blob import (
     COLUMN_SHIFT,

@@ -5,8 +5,6 @@ entries of the sections that `match` would check, plus the directory nodes that 
 a few events with it periodically.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,

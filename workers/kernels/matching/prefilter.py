@@ -4,8 +4,6 @@ The few candidates that pass have their exact intervals elsewhere in memory. Tho
 check is deferred until the pending clusters have been scanned.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U1

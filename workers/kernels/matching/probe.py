@@ -8,8 +8,6 @@ A key part has several *options* if its attribute is multi-valued or its value l
 then probed with every combination of options, or scanned if that is shorter.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.shm.index import blob
 from pubsub_cluster.shm.index.blob import LINE_WORDS, TABLE_DIRECT, TABLE_SAME_PREFIX

@@ -4,8 +4,6 @@ A row may match in several shards, so the merge also removes repeats. The bodies
 format, so the coordinator can send a reply without looking at its matches.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

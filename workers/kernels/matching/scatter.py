@@ -4,8 +4,6 @@ Digits form keys; labels and flags decide the residual predicates. They are writ
 event is probed while the previous one is still to be checked. A part's several digits are its *options*.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8, U2
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.matching.arguments import EventEntries

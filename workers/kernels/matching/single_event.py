@@ -1,7 +1,5 @@
 """The last step of matching one event: from the rows of layout and delta to its visible catalogue rows."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U8

@@ -4,8 +4,6 @@ Each entry has a byte in `Survivors.mark`, which a failed column clears. The com
 SIMD instructions. They are separate functions so that each is compiled once.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, U1, U2
 from pubsub_cluster.shm.index.blob import (
     BYTE_MAX,

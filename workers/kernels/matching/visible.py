@@ -5,8 +5,6 @@ the batch's version, added after it, or are outside their validity window. Short
 In a long one, the layout's rows are in order already, so only the delta's must be put in their places.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.prefetch import prefetch

@@ -5,8 +5,6 @@ Small cases take one exact multiplication or division. The rest use a table of 1
 "Fast number parsing without fallback", 2023). Subnormals and overflow return NaN and are left to Python.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.workers.kernels._jit import kernel, leaf

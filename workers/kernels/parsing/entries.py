@@ -1,7 +1,5 @@
 """Entries: what the scanner writes, one per value, in the order of the events."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8

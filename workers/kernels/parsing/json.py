@@ -4,8 +4,6 @@ The document must be followed by a zero byte and one block of padding. No token 
 nothing here compares positions with the document's end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

@@ -4,8 +4,6 @@ A line's class is decided by the values of its gate attributes. Values are copie
 so two spellings of one value give two projections with the same matches.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1

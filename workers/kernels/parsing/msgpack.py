@@ -1,8 +1,6 @@
 """The MessagePack tokenizer of `kernels.parsing.scan`; the document must be followed by one block of
 padding."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U1

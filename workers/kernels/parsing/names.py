@@ -4,8 +4,6 @@ A node's number is the number of the name that ends there, so ``{"a.b": 1}`` and
 the same node and no name is ever assembled. Kernels do not grow the arrays: they return `TRIE_FULL`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1

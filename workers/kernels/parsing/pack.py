@@ -1,7 +1,5 @@
 """Copies the strings of scanned events out of their documents."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I1, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_TEXT

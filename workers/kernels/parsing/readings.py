@@ -1,7 +1,5 @@
 """Derives the readings of a value as `language.readings.read` does. All kernels get them from here."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import F8, I8, U1
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.language.readings import DERIVED, DIGITS_MAX, EPOCH_S_MIN, EPOCH_S_STOP, MAGNITUDE_MAX

@@ -8,8 +8,6 @@ key is left to the plain decoder.
 For attributes flagged `STRUCTURE`, nulls, objects and arrays become entries too (`workers.checks.outline`).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I8, U1

@@ -4,8 +4,6 @@ Each returns the offset of the first hit, or `BLOCK_BYTES`; the whole block must
 and with bounds checks, they are plain loops that read the same bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

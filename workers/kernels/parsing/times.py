@@ -1,7 +1,5 @@
 """Reads ISO dates and times as `language.timestamps.read_time` does."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.workers.kernels._jit import leaf, separate

@@ -4,8 +4,6 @@ A token is ``(type, end, integer, double)``, where `end` is the position after i
 the flags of a trie node can say which of them its attribute takes without conversion.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 Token: TypeAlias = tuple[int, int, int, float]

@@ -18,8 +18,6 @@ No library is used, because the libraries report every occurrence as a Python ob
 deduplication to the caller. RE2's pattern sets exceed their memory on large rule sets.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U4, U8

@@ -3,8 +3,6 @@
 A test takes about a microsecond, so the bookkeeping around it would take longer in Python than the test.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8

@@ -1,7 +1,5 @@
 """Finds the groups of text predicates that each event needs (`workers.encoding.gate`)."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1

@@ -5,8 +5,6 @@ stars is always the best one. That is quadratic for repetitive texts, so the ste
 of the text's size, and the few tests that run out are left to the linear search in `language.strings.match`.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.scalars import int64

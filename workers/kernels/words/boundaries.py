@@ -5,8 +5,6 @@ high byte. With these the kernel notices text that may not be in NFC, which Pyth
 Only the table for joined words has the classes `APOSTROPHE` and `NUMBER_SEPARATOR`, and the flag `DIGIT`.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import U1, U2
 from pubsub_cluster.language.strings import words
 from pubsub_cluster.workers.kernels._jit import leaf, routine

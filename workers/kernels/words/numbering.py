@@ -1,7 +1,5 @@
 """Turns texts into the numbers of their words. A word that is new to the table gets the next number."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U2

@@ -4,8 +4,6 @@ Phrases are the *nodes* of a trie over needles. A phrase of one term has the num
 keeps the versions that all its tokens share, so a phrase never mixes two ways to read a text.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1

@@ -4,8 +4,6 @@ A *pattern* is `HEAD_ITEMS` numbers, then the phrases of each term as nodes, the
 Testing it takes time in proportion to the occurrences of those phrases.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U8

@@ -7,8 +7,6 @@ A token is a term's mask, flags, and the number of a needle that the term has, o
 needles, such as a word and its prefix, gives a token for each. Version v of a text is the tokens with bit v.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1

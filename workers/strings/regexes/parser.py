@@ -4,8 +4,6 @@ RE2 has accepted every pattern, and tests those that are refused here: very larg
 characters beyond ASCII, ``\p``, ``\B``, ``\C``, octal codes or a class such as ``[:^alpha:]``.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import NamedTuple, TypeAlias

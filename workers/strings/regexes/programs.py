@@ -1,7 +1,5 @@
 """Writes the kernel's programs for regular expressions, each when a text first needs it."""
 
-from __future__ import annotations
-
 from array import array
 from functools import lru_cache
 

@@ -1,7 +1,5 @@
 """The tables of characters by which kernels split a text into words."""
 
-from __future__ import annotations
-
 import unicodedata
 from functools import cache
 

@@ -4,8 +4,6 @@ A *needle* is what one term of a text must contain, with the spaces around it: "
 for a prefix, and "/panel " for a stem where endings are kept. A phrase is a sequence of needles.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import chain

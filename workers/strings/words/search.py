@@ -1,7 +1,5 @@
 """Evaluates all predicates on words that have one reading, by the arrays of `plan`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import cache

@@ -1,7 +1,5 @@
 """Tests one predicate on words at a time, for rules so new that no plan has them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cached_property
 from typing import Any

@@ -1,7 +1,5 @@
 """Divides a publication's matches into *buckets*, each of which is about one step of work."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Counts the memory that large batches hold until they are stored, against ``routing_bytes_max``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pubsub_cluster.base.errors import BusyError, LimitError

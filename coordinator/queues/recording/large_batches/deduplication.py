@@ -5,8 +5,6 @@ keys, or some subscriptions of one key, and `decide` gives the same result as fo
 The new state counts only from the commit, so nothing ever has to be taken back.
 """
 
-from __future__ import annotations
-
 import time
 from array import array
 from collections import Counter, deque

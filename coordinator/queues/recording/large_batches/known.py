@@ -1,7 +1,5 @@
 """The stored alerts of a large batch's bucket, or of the one key that several buckets share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import numpy as np

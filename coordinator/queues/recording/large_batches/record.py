@@ -1,7 +1,5 @@
 """Builds a large batch's record in steps. A bucket has some events, or some owners of one event."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial

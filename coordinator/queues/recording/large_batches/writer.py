@@ -3,8 +3,6 @@
 They mean nothing until the header is committed. If it never is, `discard` or the next start deletes them.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from itertools import chain

@@ -5,8 +5,6 @@ began, and not when it ends, so a change of the settings changes no entry. That 
 A damaged row leaves its entries behind, so only those of existing rows count.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Sequence

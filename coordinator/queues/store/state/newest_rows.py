@@ -4,8 +4,6 @@ The table also has the records of watched values, which differ in size. In the j
 their own.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Reads the alert state: pages for the poll loop, the little that a start needs, and all for a check."""
 
-from __future__ import annotations
-
 import sqlite3
 from bisect import bisect_left
 from collections import Counter

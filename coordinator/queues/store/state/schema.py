@@ -11,8 +11,6 @@ count.
 Python waits for the GIL after every row of a statement, so lists go in and out as one JSON or hex value.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import sqlite3

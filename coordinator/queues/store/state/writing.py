@@ -1,7 +1,5 @@
 """Changes the alert state within a transaction of the outbox."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections import Counter

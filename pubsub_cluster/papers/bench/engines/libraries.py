@@ -9,8 +9,6 @@
 All are optional; a missing package raises `UnsupportedWorkload`.
 """
 
-from __future__ import annotations
-
 import importlib
 from typing import Any
 

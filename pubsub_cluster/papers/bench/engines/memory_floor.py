@@ -5,8 +5,6 @@ reads two lines per table probe (entry and blob), one per slot cluster and one p
 come from the kernel's own first stages.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -4,8 +4,6 @@ Their predicates are single comparisons or ranges. A set is indexed as the range
 membership is then checked on the subscriptions that the matcher returns.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -4,8 +4,6 @@ The first phase finds the predicates that an event satisfies: equalities by tabl
 evaluation. It sets a byte per predicate and lists them for fast clearing.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

@@ -4,8 +4,6 @@ Literals are stored in columns. With few distinct predicates, a literal indexes 
 first phase. With many, its attribute and bounds are stored inline and tested directly.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

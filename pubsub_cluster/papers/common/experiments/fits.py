@@ -1,7 +1,5 @@
 """Linear and power-law fits, for claims about the shape of a curve."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any

@@ -4,8 +4,6 @@ A comparison in which maintenance never ran, or an index was never searched, sti
 experiment names counters in its CSV that must not be zero, and gives no verdicts if one is.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.papers.common.experiments.outcome import Lines

@@ -5,8 +5,6 @@ own random factor, within the measured noise. This treats ratios, orders and fit
 the same as failures.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The result types of experiments, and their output files."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Freed ids are reused before new ones are allocated (TOPSS section 3).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ simplified to, per dimension, either one ``=`` or at most two bounds with any ``
 Contradictory conjunctions are dropped.
 """
 
-from __future__ import annotations
-
 import enum
 import itertools
 import math

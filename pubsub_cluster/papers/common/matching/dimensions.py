@@ -8,8 +8,6 @@ has an integer that no double represents, the sentinel for absence, a number tha
 string or boolean in an attribute-to-attribute comparison. `row_matcher` corrects the answers for both kinds.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Mapping

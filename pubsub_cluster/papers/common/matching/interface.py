@@ -4,8 +4,6 @@ A subscription is identified by an integer handle chosen by the caller. A matche
 the language reports this through `supports` and refuses other subscriptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, NoReturn, Protocol, TypeAlias
 

@@ -11,8 +11,6 @@ first free block of capacity 2**k to 2**(k + 1) - 1, whose first word points to 
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.papers.common.matching.kernel_types import ListArrays
 from pubsub_cluster.workers.kernels._jit import kernel, leaf

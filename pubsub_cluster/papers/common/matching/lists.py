@@ -1,7 +1,5 @@
 """Many lists of numbers in one array; see `list_kernels`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

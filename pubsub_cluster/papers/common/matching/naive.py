@@ -3,8 +3,6 @@
 It supports the whole language and is the reference for all other matchers.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.language.expression import Expression, has_computed

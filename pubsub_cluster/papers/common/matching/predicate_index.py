@@ -5,8 +5,6 @@ binary search per event attribute and operator in use, plus the output. An inser
 of its slot.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -12,8 +12,6 @@ high-water mark. Reference implementations are in the tests.
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.papers.common.matching.kernel_types import PredicateArrays
 from pubsub_cluster.workers.kernels._jit import kernel, leaf

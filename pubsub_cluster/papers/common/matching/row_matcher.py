@@ -6,8 +6,6 @@ each. So a *twin* of the matcher holds such subscriptions again, with an alias o
 further predicate. Only the matches that a row cannot prove, such as those of ``!=``, are then verified.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Matching a batch row by row."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

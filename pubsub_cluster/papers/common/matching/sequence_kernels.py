@@ -8,8 +8,6 @@ implementations are in the tests.
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U8

@@ -1,7 +1,5 @@
 """A hash table that assigns dense ids to sequences of words."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

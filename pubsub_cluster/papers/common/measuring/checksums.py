@@ -4,8 +4,6 @@ It is the wrapping sum of one 64-bit value per subscription. The low 24 bits cou
 40 hash them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Helper processes that a benchmark controls through a pipe."""
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ descendants, including those that have exited and been waited for. Wall time is 
 throughput of processes that run in parallel.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

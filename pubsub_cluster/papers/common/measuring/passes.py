@@ -1,7 +1,5 @@
 """Timed passes over a fixed list of events, with the matches of every pass verified."""
 
-from __future__ import annotations
-
 import gc
 import statistics
 from collections.abc import Callable, Mapping

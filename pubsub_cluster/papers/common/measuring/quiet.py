@@ -5,8 +5,6 @@ do, because the benchmark raises it. Other containers are invisible. Other virtu
 time: how long our cores had work while the hypervisor ran something else.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

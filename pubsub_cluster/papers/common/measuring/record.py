@@ -4,8 +4,6 @@ A row has the name, value and unit, plus commit, date, CPU, cores, versions and 
 `benchmarks/reports/figures.py` generates the documentation's tables from these rows.
 """
 
-from __future__ import annotations
-
 import csv
 import datetime
 import importlib.metadata

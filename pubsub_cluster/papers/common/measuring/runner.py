@@ -11,8 +11,6 @@ A benchmark is a generator that yields one `Results` per workload and size::
         yield results
 """
 
-from __future__ import annotations
-
 import argparse
 import inspect
 import statistics

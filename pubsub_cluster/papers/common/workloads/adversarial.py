@@ -1,7 +1,5 @@
 """Adversarial workloads, each aimed at one weakness of an index."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

@@ -4,8 +4,6 @@ NumPy's streams may change between versions. A hash also lets each partition of 
 its own slice. The mixer is splitmix64 (Steele, Lea, Flood 2014).
 """
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

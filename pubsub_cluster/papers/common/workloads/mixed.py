@@ -7,8 +7,6 @@ attribute, as targeting lists do; an event has 20 attributes by the same popular
 matches by chance, one event in `PLANTED_EVERY` also takes the values that some subscription asks for.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

@@ -6,8 +6,6 @@ batches, client columns and dicts. `scale`, a power of two, maps the integers ex
 maps them to strings.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

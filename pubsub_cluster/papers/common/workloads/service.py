@@ -4,8 +4,6 @@ After a public benchmark of rule matchers. 100,000 rules over 3,500 services giv
 have six text attributes, as JSON about 300 bytes; columns are UTF-8, not dictionary codes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 

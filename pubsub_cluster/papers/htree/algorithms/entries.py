@@ -1,7 +1,5 @@
 """Matchers of HTREE, by name."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.matching.interface import Entry
 from pubsub_cluster.papers.htree.algorithms.h_tree import HTree
 from pubsub_cluster.papers.htree.algorithms.simple import Simple

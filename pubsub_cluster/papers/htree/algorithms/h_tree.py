@@ -17,8 +17,6 @@ reads, with indexed ranges last because a candidate probably satisfies them. Sup
 (`riabov.boxes`).
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -16,8 +16,6 @@ Reference implementations are in the tests.
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 import math
 
 from pubsub_cluster.base.arrays import F8, I4, I8, U1

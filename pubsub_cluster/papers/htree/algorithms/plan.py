@@ -6,8 +6,6 @@ values are transformed by the empirical distribution of the constraints (section
 from formula 8 (section 3.5).
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """The row storage and search driver shared by the three HTREE matchers."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Any, NamedTuple
 

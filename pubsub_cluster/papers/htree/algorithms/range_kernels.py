@@ -7,8 +7,6 @@
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I2, I4, I8, U1
 from pubsub_cluster.papers.common.matching.kernel_types import Numeric, RangeArrays
 from pubsub_cluster.workers.kernels._jit import kernel, leaf

@@ -1,7 +1,5 @@
 """Adapt a `RangeCore` to `interface.Matcher`; ranges are the sides of boxes (`riabov.boxes`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 A subscription's ranges are contiguous. Bounds may have any numeric type; the paper uses doubles.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

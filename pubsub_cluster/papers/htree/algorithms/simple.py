@@ -4,8 +4,6 @@ Values are looked up by attribute number, and a subscription is abandoned at its
 is no index. Supports only boxes (`riabov.boxes`).
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -14,8 +14,6 @@ lists per range, and deletion searches them. List heads take 131 KB per attribut
 (`riabov.boxes`) of up to 65,534 ranges.
 """
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

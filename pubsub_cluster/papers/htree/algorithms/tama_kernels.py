@@ -9,8 +9,6 @@ Reference versions are in the tests.
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 import math
 
 from pubsub_cluster.base.arrays import F8, I2, I4, I8, U2

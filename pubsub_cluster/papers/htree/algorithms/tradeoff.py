@@ -4,8 +4,6 @@ Formula 6 misprints 3/L as 3/l. Corrected, formula 8 reduces to sqrt(L R) (alpha
 independent of the number of indexed attributes when the weights are equal.
 """
 
-from __future__ import annotations
-
 import math
 
 from pubsub_cluster.base.errors import CallerError

@@ -3,8 +3,6 @@
 F = (1 - r + 2r/c)^l, with r = k/m, is the share of the subscriptions that an H-Tree compares.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Claim
 
 CLAIMS: dict[str, Claim] = {

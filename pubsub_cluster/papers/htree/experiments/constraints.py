@@ -1,7 +1,5 @@
 """HTREE figures 6, 7 and 11: matching time by the number of constraints, and by the choice of attributes."""
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Experiments of HTREE, by name."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Experiment
 from pubsub_cluster.papers.htree.experiments import constraints, index, memory, shapes, sizes, upkeep
 from pubsub_cluster.papers.htree.experiments.claims import CLAIMS

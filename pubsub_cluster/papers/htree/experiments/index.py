@@ -1,7 +1,5 @@
 """HTREE sections 3 and 4: untimed checks of the index's properties."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from functools import partial

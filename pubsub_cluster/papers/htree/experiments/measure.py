@@ -5,8 +5,6 @@ sizes, Simple and Tama get only a prefix of H-Tree's events (the paper uses 10,0
 on that prefix, and with brute force on one event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple

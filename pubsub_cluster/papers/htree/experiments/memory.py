@@ -4,8 +4,6 @@ The paper counts two doubles per range, a 4-byte id per subscription, 4 bytes pe
 2-byte counter. It omits attribute numbers and bucket heads.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

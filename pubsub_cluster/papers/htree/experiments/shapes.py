@@ -4,8 +4,6 @@ Figure 5 compares H-Trees over raw and transformed values, for normal and Pareto
 always uniform and get the same transform. Figure 10 also reports Tama's false positives.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from functools import cache, partial

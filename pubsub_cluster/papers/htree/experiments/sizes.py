@@ -1,7 +1,5 @@
 """HTREE figures 4, 8 and 9: matching time by the number of subscriptions, of indexed attributes, of cells."""
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 from pathlib import Path

@@ -4,8 +4,6 @@ Subscriptions are inserted in batches, so copying costs all three matchers the s
 index maintenance.
 """
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 from pathlib import Path

@@ -12,8 +12,6 @@ and one leaf per subscription. Deletion is lazy: the tree is rebuilt when delete
 ones.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

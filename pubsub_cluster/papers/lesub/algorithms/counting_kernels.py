@@ -1,7 +1,5 @@
 """Kernels that count satisfied predicates. Reference implementations are in the tests."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U8

@@ -1,7 +1,5 @@
 """Matchers of LESUB, by name."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from pubsub_cluster.papers.common.matching.conjunctions import ConjunctionMatcher, Core

@@ -4,8 +4,6 @@ Each conjunction belongs to one cluster, whose *schema* is its set of equality a
 one hash lookup per schema that it covers, which yields the conjunctions with all equalities satisfied.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

@@ -7,8 +7,6 @@ cluster whose schema the event has, a search per attribute and comparison, an ad
 predicate and conjunction with it, a comparison per candidate and per conjunction without equality.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8

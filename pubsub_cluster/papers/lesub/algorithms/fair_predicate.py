@@ -7,8 +7,6 @@ search per attribute and comparison, an addition per satisfied predicate and con
 per conjunction.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I8

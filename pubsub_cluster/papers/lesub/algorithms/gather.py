@@ -1,7 +1,5 @@
 """Run a search kernel, growing its output buffer whenever it fills."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeAlias
 

@@ -9,8 +9,6 @@ every edge, so space grows exponentially. Building fails beyond `NODES_MAX` node
 copies per level. Every insertion or deletion rebuilds the tree.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -11,8 +11,6 @@ A search costs O(log keys) per event attribute, plus the candidates. Updates cos
 moved by rotations. Unused keys remain until deleted entries outnumber live ones, which triggers a rebuild.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal, TypeAlias
 
 import numpy as np

@@ -29,8 +29,6 @@ sizes : int64[5]
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 import math
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8

@@ -3,8 +3,6 @@
 ``< c`` ends at the double just before c, so intervals need no open/closed flags.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -10,8 +10,6 @@ A search evaluates every predicate on the event's attributes. Deletion is lazy: 
 deleted entries outnumber live ones.
 """
 
-from __future__ import annotations
-
 from typing import Any, TypeAlias
 
 import numpy as np

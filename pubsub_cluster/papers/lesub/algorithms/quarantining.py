@@ -7,8 +7,6 @@ algorithm. Cost: a look-up per cluster whose schema the event has, evaluations p
 fair predicate for the quarantined.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

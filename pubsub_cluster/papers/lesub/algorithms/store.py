@@ -4,8 +4,6 @@ A conjunction keeps its position, and deletion only marks it. Matchers filter de
 results and rebuild from `live` once the store `is_wasteful`, which makes deletion amortised O(1).
 """
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import numpy as np

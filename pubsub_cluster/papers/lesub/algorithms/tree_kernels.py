@@ -7,8 +7,6 @@ Reference implementations are in the tests.
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8

@@ -4,8 +4,6 @@ Our copy of the paper lacks all digits and most symbols, so the claims are quali
 ours (`papers.lesub.workloads`).
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Claim
 
 CLAIMS: dict[str, Claim] = {

@@ -1,7 +1,5 @@
 """Timing of LESUB's counting algorithms and a naive baseline."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Experiments of LESUB, by name."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Experiment
 from pubsub_cluster.papers.lesub.experiments import (
     insertion,

@@ -1,7 +1,5 @@
 """LESUB: the time and work of inserting single subscriptions into a large catalogue."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """LESUB: varying the ratio of nonequality predicates, unselective equalities, and equalities only."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@ of its first event type and most symbols, so the name ``period_item`` and the at
 reconstruction.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from pathlib import Path

@@ -4,8 +4,6 @@ Processing time is matching alone. Execution time adds sending events and replie
 here over ZeroMQ. Our copy of the paper lacks the sizes, so we chose `SIZES`.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Callable
 from functools import partial

@@ -3,8 +3,6 @@
 Sizes are ours: those of `trees_paths`, at which the tree has a million nodes.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

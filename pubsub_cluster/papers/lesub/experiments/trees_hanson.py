@@ -4,8 +4,6 @@ The paper draws no figure of it; sizes are ours. Insertion is measured on interv
 of which differ.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

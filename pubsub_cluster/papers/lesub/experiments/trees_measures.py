@@ -1,7 +1,5 @@
 """Helpers for the LESUB tree experiments: timing, slopes and direct evaluation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any

@@ -4,8 +4,6 @@ Every other nonequality predicate compares with the next attribute of numbers in
 third subscription, and every third event, is of a second type.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -4,8 +4,6 @@ Gough and Smith's tree is too large to build for 10,000 T4 subscriptions. Adding
 it, so a tree of a dozen gives a lower bound.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

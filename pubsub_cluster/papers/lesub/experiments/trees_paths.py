@@ -4,8 +4,6 @@ The paper has no figure for them, so the sizes are ours. Gough and Smith's tree 
 with four attributes, mostly constrained, it has a million nodes at a thousand subscriptions.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from dataclasses import replace

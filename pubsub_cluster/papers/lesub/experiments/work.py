@@ -1,7 +1,5 @@
 """Check the operation counts of LESUB's counting algorithms against a direct calculation."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

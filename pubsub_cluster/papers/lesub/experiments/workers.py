@@ -4,8 +4,6 @@ The clusters of the fair predicate and quarantining algorithms are weighted by t
 and assigned, largest first, to the least loaded worker process. Workers return hit counts or matches.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 from collections.abc import Iterable
 from concurrent.futures import ProcessPoolExecutor

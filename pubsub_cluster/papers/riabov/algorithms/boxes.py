@@ -6,8 +6,6 @@ becomes the adjacent double, so boxes are closed; over discrete values this equa
 An unconstrained dimension is unbounded.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import sys

@@ -1,7 +1,5 @@
 """Matchers of RIABOV, by name."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.matching.interface import Entry
 from pubsub_cluster.papers.riabov.algorithms.hilbert_r_tree import HilbertRTree
 from pubsub_cluster.papers.riabov.algorithms.s_tree import STree

@@ -8,8 +8,6 @@ Packing takes one sort. Bounding boxes are not optimised, so they overlap more t
 only boxes (`boxes`); `packed_tree.Forest` handles updates.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

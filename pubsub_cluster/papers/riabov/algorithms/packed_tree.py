@@ -8,8 +8,6 @@ one-node buffer. A full buffer is packed together with all trees that are no lar
 trees and O(log n) repackings per box. Deletion empties a box in place, and a half-empty tree is repacked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeAlias
 

@@ -8,8 +8,6 @@ Search is fast when boxes are small in all dimensions. With unbounded sides or m
 boxes overlap and it degrades to a scan. Supports only boxes (`boxes`).
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -14,8 +14,6 @@ If no split point lies within the bounds (p = 1/2 with an odd count), the middle
 about log(n) times.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """An `interface.Matcher` over a forest of packed trees, parameterised by the packing algorithm."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import numpy as np

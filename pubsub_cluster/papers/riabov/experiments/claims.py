@@ -1,7 +1,5 @@
 """The claims of RIABOV (Riabov et al., ICDCS 2003), paraphrased, with pass criteria."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Claim
 
 CLAIMS: dict[str, Claim] = {

@@ -19,8 +19,6 @@ paper does and the product does not. Costs assume dense-mode multicast, as in th
 multicast is also reported. See `figure6` for other interpretations.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from typing import Any, Literal, NamedTuple

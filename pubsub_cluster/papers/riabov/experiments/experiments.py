@@ -1,7 +1,5 @@
 """Experiments of RIABOV, by name."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Experiment
 from pubsub_cluster.papers.riabov.experiments import figure4, figure6, trees
 from pubsub_cluster.papers.riabov.experiments.claims import CLAIMS

@@ -1,7 +1,5 @@
 """RIABOV figure 4: STOCK's distributions, against the shapes the paper found in trading data."""
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from pathlib import Path

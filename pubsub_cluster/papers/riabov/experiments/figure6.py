@@ -10,8 +10,6 @@ more cells than the other methods. It can also win with the Pareto parameters sw
 waste recursion (RIABOV-23), but RIABOV-13 then fails.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

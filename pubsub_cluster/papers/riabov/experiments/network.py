@@ -17,8 +17,6 @@ A message to several receivers costs the sum of the edges that it crosses:
   of which an edge is a shortest path (Pendarakis et al., ALMI).
 """
 
-from __future__ import annotations
-
 import math
 from functools import cached_property
 from typing import NamedTuple

@@ -5,8 +5,6 @@ every size, so that only the search cost grows. As in the paper, the baseline is
 Results are checked against brute force.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from functools import partial

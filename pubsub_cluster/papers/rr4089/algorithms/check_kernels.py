@@ -9,8 +9,6 @@ here: ``[j]`` for ``[k]``, a missing bit vector lookup, and the prefetch inside 
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

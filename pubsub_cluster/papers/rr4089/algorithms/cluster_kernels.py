@@ -13,8 +13,6 @@ resume. Reference implementations are in the tests.
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.arrays import I4

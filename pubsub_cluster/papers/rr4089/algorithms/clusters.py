@@ -3,8 +3,6 @@
 An insertion considers every active table. A move copies one subscription's predicate references.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

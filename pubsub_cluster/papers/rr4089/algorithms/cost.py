@@ -1,7 +1,5 @@
 """The time and space cost model of a clustering (RR-4089 sections 3.1.1 and 3.1.2)."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pubsub_cluster.tuner.model.constants import CostConstants

@@ -4,8 +4,6 @@ Each satisfied predicate adds a hit to its subscriptions, and a subscription mat
 size. Every event also clears all counters. They are bytes, which limits a subscription to 255 predicates.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8

@@ -1,7 +1,5 @@
 """The second-phase kernel of counting (RR-4089 section 5). The tests have a NumPy version."""
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.papers.common.matching.kernel_types import ListArrays
 from pubsub_cluster.workers.kernels._jit import kernel

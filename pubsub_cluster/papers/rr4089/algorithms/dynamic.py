@@ -6,8 +6,6 @@ statistics have. That keeps its cost per change constant. Large table removals t
 and every change runs one until they are done.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

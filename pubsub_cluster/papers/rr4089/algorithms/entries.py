@@ -1,7 +1,5 @@
 """Matchers of RR-4089, by name."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.matching.interface import Entry
 from pubsub_cluster.papers.rr4089.algorithms import counting, dynamic, propagation, static
 

@@ -1,7 +1,5 @@
 """Gives the clustering algorithms the statistics of the events that they match (RR-4089 section 4)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 import numpy as np

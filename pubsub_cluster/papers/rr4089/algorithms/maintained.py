@@ -1,7 +1,5 @@
 """Presents the matcher's clusters to the tuner's dynamic algorithm; see `tuner.planner.cluster_store`."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8

@@ -5,8 +5,6 @@ clusters between events, so each round has a budget for them. Creating a table a
 clusters are not limited.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8

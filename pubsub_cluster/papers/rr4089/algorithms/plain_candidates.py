@@ -1,7 +1,5 @@
 """Finds an event's clusters without the kernels, for the checks of the reproduced analysis."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.papers.rr4089.algorithms.cluster_kernels import (

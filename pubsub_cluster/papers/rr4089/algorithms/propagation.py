@@ -4,8 +4,6 @@ An event checks the clusters of the equalities it satisfies, at most one per att
 prefetching. Subscriptions without an equality, which the report does not cover, are always checked.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.papers.common.matching.conjunctions import ConjunctionMatcher
 from pubsub_cluster.papers.rr4089.algorithms.two_phase import Clustered

@@ -10,8 +10,6 @@ in the tests.
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.papers.common.matching.predicate_kernels import EQ
 from pubsub_cluster.papers.rr4089.algorithms.cluster_kernels import (

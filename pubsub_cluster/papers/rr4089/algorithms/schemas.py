@@ -1,7 +1,5 @@
 """Candidate tables and their estimated benefit; see `schema_kernels`."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8

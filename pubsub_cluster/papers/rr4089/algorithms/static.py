@@ -6,8 +6,6 @@ that move. A candidate's number of accesses is estimated, and it has at most fou
 (`schema_kernels`). Later insertions use the best existing table.
 """
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from typing import NamedTuple

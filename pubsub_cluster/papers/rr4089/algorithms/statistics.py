@@ -4,8 +4,6 @@ The report leaves these to "an independent tool". Without an event sample, we as
 present and uniform over its equality constants. Predicates are assumed independent.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -4,8 +4,6 @@ Phase one finds the satisfied predicates, which set a bit vector. Phase two chec
 subscriptions. Each phase processes a whole batch and is timed separately.
 """
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 from typing import Any, NamedTuple

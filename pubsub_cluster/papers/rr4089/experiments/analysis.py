@@ -1,7 +1,5 @@
 """RR-4089 sections 2.3, 3, 4 and 6.1: claims checked by counting operations."""
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """RR-4089 sections 3 and 4: the quality of the greedy choice, the metrics and maintenance."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from functools import partial

@@ -1,7 +1,5 @@
 """The claims of RR-4089 (Fabret et al., 2000), paraphrased, with pass criteria."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Claim
 
 MATCHING: dict[str, Claim] = {

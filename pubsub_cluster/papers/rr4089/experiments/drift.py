@@ -9,8 +9,6 @@ Windows are measured many seconds apart. To cancel changes in the machine's spee
 untouched copy of the initial state, and matching times are scaled by its speed.
 """
 
-from __future__ import annotations
-
 import copy
 from collections import defaultdict
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Verdicts on RR-4089 figures 4a and 4b, from the CSV lines of `drift`."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

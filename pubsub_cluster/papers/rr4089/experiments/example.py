@@ -1,7 +1,5 @@
 """RR-4089 example 3.1, computed: seven million subscriptions on three attributes, two clusterings."""
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Experiments of RR-4089, by name."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Experiment
 from pubsub_cluster.papers.rr4089.experiments import (
     analysis,

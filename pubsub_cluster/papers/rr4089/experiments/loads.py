@@ -1,7 +1,5 @@
 """Convert workloads for the matcher cores, and time the cores."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple

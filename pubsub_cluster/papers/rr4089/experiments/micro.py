@@ -1,7 +1,5 @@
 """RR-4089 sections 2.2.3 and 3.1.1: microbenchmarks of cluster loops and table lookups."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """RR-4089 figure 3b and section 6.2.2: operators, sizes of domains, predicates per subscription."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import pairwise

@@ -4,8 +4,6 @@ Counting, propagation and dynamic load batches of 10,000 from size to size; stat
 One run serves the three figures.
 """
 
-from __future__ import annotations
-
 import functools
 from functools import partial
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Many lists of ids in one array, which grow by being moved to its end."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

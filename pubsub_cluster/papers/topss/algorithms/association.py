@@ -1,7 +1,5 @@
 """Base classes of the predicate-subscription association tables (TOPSS section 3.3)."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Any
 

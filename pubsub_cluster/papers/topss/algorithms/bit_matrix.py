@@ -5,8 +5,6 @@ satisfied predicate's row is scanned 64 subscriptions at a time, skipping zero w
 column also lists its predicates, so deletion needs no second structure.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

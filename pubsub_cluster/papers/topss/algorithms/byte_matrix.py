@@ -5,8 +5,6 @@ predicates are added up. Cost: an addition per satisfied predicate and subscript
 `association.BYTES_MAX`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

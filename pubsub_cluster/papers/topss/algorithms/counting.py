@@ -8,8 +8,6 @@ Counters are bytes, so a conjunction has at most `PREDICATES_MAX` predicates. Th
 overflow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import numpy as np

@@ -10,8 +10,6 @@ are in the tests.
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U8

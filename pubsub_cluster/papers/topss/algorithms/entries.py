@@ -1,7 +1,5 @@
 """Matchers of TOPSS, by name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -5,8 +5,6 @@ entry of a satisfied predicate. Deletion needs a reverse index of the same size.
 a constant, as in the paper, which makes copying quadratic, or doubles.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

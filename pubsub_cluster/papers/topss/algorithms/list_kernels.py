@@ -8,8 +8,6 @@ The constants, ascending along a list, are in `predicate_book.PredicateColumns`.
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any
 
-from __future__ import annotations
-
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.papers.topss.algorithms.predicate_book import PredicateColumns
 from pubsub_cluster.papers.topss.algorithms.table_kernels import EMPTY, drop_reference, set_bit, take_number

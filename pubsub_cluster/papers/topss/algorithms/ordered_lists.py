@@ -5,8 +5,6 @@ operation walks it, O(n) for n predicates of the attribute; memory 12 bytes per 
 width of domains. Limits: none of its own; constants are any doubles.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8, U1

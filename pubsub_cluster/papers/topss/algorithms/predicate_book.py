@@ -4,8 +4,6 @@ Equal predicates share an id. Freed ids are reused, so the bit vector never exce
 predicates.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Any, NamedTuple
 

@@ -12,8 +12,6 @@ a table's bounds at least doubles its width. Event values may be any doubles, so
 as ``a < 3``: ``<=`` and ``>=``, which the paper lacks, get their own slices on demand.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

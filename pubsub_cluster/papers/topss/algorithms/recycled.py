@@ -3,8 +3,6 @@
 `predicate_book` does the same for predicates.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8

@@ -13,8 +13,6 @@ six, stored as integers (`conjunctions.Comparison`) for speed. Predicates are un
 so none is counted twice. Empty conjunctions have no rows and are kept outside the database.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 DuckDB replaces the paper's Kdb, an in-memory column store. Both run in process, on one thread.
 """
 
-from __future__ import annotations
-
 import importlib
 import sqlite3
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 n is the number of subscriptions, m of distinct predicates, n_P of predicates of one.
 """
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Claim
 
 _PREDICATES = {

@@ -1,7 +1,5 @@
 """The matcher cores of the TOPSS subscription experiments, by name."""
 
-from __future__ import annotations
-
 import importlib.util
 from collections.abc import Callable
 from functools import partial

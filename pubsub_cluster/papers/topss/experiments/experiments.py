@@ -1,7 +1,5 @@
 """Experiments of TOPSS, by name."""
 
-from __future__ import annotations
-
 from pubsub_cluster.papers.common.experiments.outcome import Experiment
 from pubsub_cluster.papers.topss.experiments import loading, matching, memory, predicates, subscriptions
 from pubsub_cluster.papers.topss.experiments.claims import CLAIMS

@@ -5,8 +5,6 @@ loading. Lists that grow by a constant, as in the paper, are measured only up to
 copying then takes minutes. Doubling lists are measured too.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ DuckDB replaces the paper's Kdb. The faster of the two queries counts, including
 also measured, up to `SQLITE_MOST`. Databases get fewer events, and all their results are cross-checked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

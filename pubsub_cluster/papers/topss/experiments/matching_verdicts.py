@@ -1,7 +1,5 @@
 """Verdicts on TOPSS table 1 and section 4: time per event and database rows examined."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pubsub_cluster.papers.common.experiments.fits import log_slope

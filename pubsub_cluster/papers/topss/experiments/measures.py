@@ -1,7 +1,5 @@
 """Helpers for the TOPSS experiments: slopes and result checks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ We use array sizes for the counting matchers and the database's self-reported si
 resident memory of whole processes.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@ give the same predicate bit vectors, which is asserted within the timed passes. 
 its tables are as large as the lists of some five million predicates.
 """
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 from pathlib import Path

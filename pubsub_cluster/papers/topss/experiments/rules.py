@@ -1,7 +1,5 @@
 """Untimed checks of TOPSS's claims on table slices, ids, the bit vector and the data model."""
 
-from __future__ import annotations
-
 import random
 
 import numpy as np

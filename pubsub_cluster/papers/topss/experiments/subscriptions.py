@@ -4,8 +4,6 @@
 matrix stops where it would be larger than `association.BYTES_MAX`.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The multicast socket: a stalled subscriber's backlog is bounded and blocks nobody."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The distribution method against its definition, event by event (RIABOV section 4; RIABOV-12)."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 import numpy as np

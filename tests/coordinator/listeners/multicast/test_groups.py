@@ -1,7 +1,5 @@
 """When groups are formed, and which group an event has, with the tuner's part done in this process."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterator
 from typing import Any

@@ -4,8 +4,6 @@ The model tracks the real subscriptions message by message. Subscriptions and th
 order, and the membership must never assume more.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 import numpy as np

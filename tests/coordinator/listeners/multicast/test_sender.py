@@ -6,8 +6,6 @@ coordinator notices; the listener must count what was sent meanwhile. A listener
 both a push and a record, and recognises the duplicate by its sequence.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

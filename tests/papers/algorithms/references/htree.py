@@ -1,7 +1,5 @@
 """Reference implementations of the HTREE kernels, following the paper literally."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """Reference implementations of `counting_kernels`, with the same signatures."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Reference implementations of the searches in `tree_kernels` and `hanson_kernels`."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

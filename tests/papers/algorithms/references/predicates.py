@@ -1,7 +1,5 @@
 """Reference implementations of `predicate_kernels`, with the same signatures."""
 
-from __future__ import annotations
-
 import bisect
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reference implementations of the tree search and of the S-tree's split sweep."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reference implementations of the RR-4089 kernels in NumPy and Python."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reference implementations of `sequence_kernels`; they do not fill the hash slots."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

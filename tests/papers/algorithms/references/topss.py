@@ -1,7 +1,5 @@
 """Reference implementations of the TOPSS kernels, with the same signatures and counters."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from typing import Any
