@@ -39,6 +39,7 @@ def test_a_slow_round_changes_neither_a_ratio_nor_the_noise(monkeypatch):
     monkeypatch.setattr(rounds, "_deviations", [])
     times = rounds.typical({"a": [1, 3, 2], "b": [2, 6, 4]})
     assert times == pytest.approx({"a": 2, "b": 4}) and rounds.noise() == 0
+    monkeypatch.setattr(rounds, "_deviations", [])
     # The medians are equal, although b takes longer in most rounds.
     times = rounds.typical({"a": [1, 2, 3], "b": [1.5, 2, 4.5]})
     assert times["b"] / times["a"] == pytest.approx(1.5) and rounds.noise() > 0
