@@ -1,4 +1,4 @@
-# Each job of `check` is one step of .ci/run; tests/repository/test_ci.py keeps the two in agreement.
+# The checks are those of .ci/checks.toml. Other systems than the main one run only the tests.
 name: CI
 
 on:
@@ -16,37 +16,17 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  check:
-    name: ${{ matrix.step }} (${{ matrix.python }}, ${{ matrix.os }})
+  other-systems:
+    name: ${{ matrix.checks }} (${{ matrix.python }}, ${{ matrix.os }})
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-latest]
-        python: ["3.14"]
-        step:
-          - wheel
-          - lint
-          - site
-          - types
-          - tests-unit
-          - tests-cluster
-          - tests-spark
-          - tests-papers
-          - kernels-interpreted
-          - kernels-checked
-          - demo
-          - released
         include:
-          - { os: ubuntu-latest, python: "3.15", step: wheel }
-          - { os: ubuntu-latest, python: "3.15", step: tests-unit }
-          - { os: ubuntu-latest, python: "3.15", step: tests-cluster }
-          - { os: ubuntu-latest, python: "3.15", step: tests-spark }
-          - { os: ubuntu-latest, python: "3.15", step: tests-papers }
-          - { os: ubuntu-24.04-arm, python: "3.14", step: quick-tests }
-          - { os: macos-latest, python: "3.14", step: quick-tests }
-          - { os: macos-latest, python: "3.14", step: all-macos }
+          - { os: ubuntu-latest, python: "3.15", checks: wheel test-quick test-long }
+          - { os: ubuntu-24.04-arm, python: "3.14", checks: test-quick }
+          - { os: macos-latest, python: "3.14", checks: test-quick test-macos }
     steps:
       - uses: actions/checkout@v5
         with:
@@ -55,14 +35,14 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - run: .ci/run ${{ matrix.step }}
+      - run: .ci/run ${{ matrix.checks }}
         env:
           PYTHON: python${{ matrix.python }}
           # The nightly run gives generated tests their full numbers of cases.
           PUBSUB_CLUSTER_TESTS_SCALE: ${{ github.event_name == 'schedule' && '1' || '' }}
 
-  # These tests need root, namespaces and Debian's packages.
-  external:
+  # Some checks need root, namespaces and Debian's packages.
+  main:
     runs-on: ubuntu-latest
     container:
       image: debian:13
@@ -86,12 +66,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - if: github.event_name == 'schedule'
         run: apt-get install -y nats-server postgresql postgresql-postgis prometheus systemd wine wine64
-      - if: github.event_name != 'schedule'
-        run: .ci/run typescript network power console kafka macos
+      - run: .ci/run
       - if: github.event_name == 'schedule'
         run: make test-release
       - if: failure() && github.event_name == 'schedule'
-        run: tail -n 100 build/release/*.log
+        run: tail -n 100 build/checks/*.log
 
   windows:
     name: library (3.14, windows-latest)

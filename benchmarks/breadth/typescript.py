@@ -18,7 +18,7 @@ CALLS = 100
 
 
 def typescript(meter: Meter) -> None:
-    """The TypeScript client; beside the Python client. It needs Node.js, and `make typescript` once."""
+    """The TypeScript client; beside the Python client. `make test-typescript` builds it."""
     if not (shutil.which("node") and TSC.exists()):
         note(f"The TypeScript client is left out, because `node` or {TSC} is missing.")
         return

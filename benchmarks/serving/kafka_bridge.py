@@ -1,4 +1,6 @@
-"""The Kafka bridge beside a plain consume-and-produce loop, on NESTED events: ``make bench-kafka``.
+"""The Kafka bridge beside a plain consume-and-produce loop, on NESTED events.
+
+    python -m tests.external.kafka_broker python -m benchmarks.serving.kafka_bridge
 
 Both use the same client properties and batches of 1,000. The clock runs from the end of the first batch
 until everything is acknowledged and committed. The topics are not deleted, so use a disposable broker.

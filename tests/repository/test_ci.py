@@ -1,12 +1,13 @@
-"""Every test and script belongs to one of three tiers, and the Makefile and the GitHub workflow agree."""
+"""Every test and script belongs to one of three tiers, and the runner of the checks works."""
 
 import argparse
 import json
 import os
 import re
-import shlex
+import shutil
 import subprocess
 import sys
+import tomllib
 from collections import defaultdict
 from pathlib import Path
 
@@ -15,10 +16,29 @@ import yaml
 
 ROOT = Path(__file__).parents[2]
 JOBS = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]
-MATRIX = JOBS["check"]["strategy"]["matrix"]
-MAKE = """#!/bin/sh
-echo "made $*"; echo "$(printf "'%s' " "$@")" >>"$0.calls"
-case " $FAILING " in *" $1 "*) echo "$1 lacks something"; echo "make: *** Error 1"; exit 2; esac
+MATRIX = JOBS["other-systems"]["strategy"]["matrix"]["include"]
+CHECKS = tomllib.loads((ROOT / ".ci/checks.toml").read_text())
+TABLE = """
+[first]
+about = "fails while there is a file `broken`"
+run = 'echo "first $SIZE" >>ran; test ! -e broken'
+install = ""
+alone = true
+merge.SIZE = "small"
+release.SIZE = "large"
+
+[second]
+about = "lacks its tools while there is a file `bare`"
+tools = 'test ! -e bare || { echo "This needs Java."; echo "make: *** Error 1"; false; }'
+run = 'echo second >>ran; if test -e data; then cat data; fi'
+install = ""
+merge = {}
+release = {}
+
+[third]
+about = "is in no tier"
+run = 'echo third >>ran'
+install = ""
 """
 COLLECT = """
 import json, sys, pytest
@@ -28,7 +48,7 @@ class Plugin:
         open(sys.argv[1], "w").write(json.dumps(marks))
 sys.exit(pytest.main(["--collect-only", "-qq"], [Plugin()]))
 """
-# Scripts that no make target names, with the test or script that starts each.
+# Scripts that no check names, with the test or script that starts each.
 STARTED_BY = {
     "compatibility/answer.py": "compatibility/compare_answers.py",
     "compatibility/record_release.py": "compatibility/test_releases.py",
@@ -43,59 +63,45 @@ STARTED_BY = {
 
 
 @pytest.fixture
-def folder(tmp_path):
-    """A copy of the scripts, beside a `make` that notes its arguments and fails for those in `$FAILING`."""
-    folder = tmp_path / "checkout" / ".ci"
-    folder.mkdir(parents=True)
-    scripts = {name: (ROOT / ".ci" / name).read_text() for name in ("run", "release.py")}
-    for name, text in (scripts | {"make": MAKE, "git": "#!/bin/sh"}).items():
-        (folder / name).write_text(text)
-        (folder / name).chmod(0o700)
-    return folder
+def checkout(tmp_path):
+    """A repository with the runner, a package of one file, and checks that note when they run."""
+    for folder in ".ci", "cli":
+        (tmp_path / folder).mkdir()
+    shutil.copy(ROOT / ".ci/checks.py", tmp_path / ".ci")
+    files = {".ci/checks.toml": TABLE, "cli/main.py": "", ".gitignore": "/ran\n/build\n"}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
+    return tmp_path
 
 
-@pytest.fixture
-def run(folder):
-    def run(*steps, failing="", release=False):
-        command = [sys.executable, folder / "release.py"] if release else [folder / "run"]
-        env = {"PATH": f"{folder}:{os.environ['PATH']}", "PYTHON": "python3", "FAILING": failing}
-        return subprocess.run([*command, *steps], env=env, capture_output=True, text=True, timeout=60)
-
-    return run
+def run(checkout, *arguments):
+    """Return the runner's exit status, its output, and the checks that ran."""
+    (checkout / "ran").write_text("")
+    command, env = [sys.executable, checkout / ".ci/checks.py", *arguments], {"PATH": os.environ["PATH"]}
+    done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=60)
+    return done.returncode, done.stdout + done.stderr, (checkout / "ran").read_text().splitlines()
 
 
-@pytest.fixture
-def commands(run, folder):
-    """The words of each command that the three tiers run."""
-    assert run().returncode == run(release=True).returncode == 0
-    text, env = "", {"PATH": os.environ["PATH"]}  # without the variables of a make that runs this test
-    for call in ["test", *(folder / "make.calls").read_text().splitlines()]:
-        text += subprocess.check_output(
-            ["make", "--dry-run", *shlex.split(call)], cwd=ROOT, env=env, text=True
-        )
-    return [shlex.split(line) for line in text.replace("\\\n", "").splitlines()]
-
-
-def listed(text):
-    return dict(re.findall(r"(?m)^(\S+) +make (.*)", text))
-
-
-def made(done):
-    return re.findall(r"(?m)^made (.*?)(?: --assume-old.*)?$", done.stdout)
+def commands():
+    """Yield the words of each call of pytest in the three tiers."""
+    scripts = [(one["run"], one[tier]) for one in CHECKS.values() for tier in ("merge", "release") if tier in one]
+    scripts.append(((ROOT / "Makefile").read_text().replace("$(PYTEST_FLAGS)", ""), {}))
+    for script, variables in scripts:
+        for arguments in re.findall(r"(?:\$PYTEST|-m pytest) (.*)", script.replace("\\\n", "")):
+            command = ["bash", "-c", f"printf '%s\\n' {arguments}"]
+            env = {"PATH": os.environ["PATH"], **variables}
+            yield subprocess.check_output(command, cwd=ROOT, env=env, text=True).splitlines()
 
 
 def selected(words, marks):
     """Return the tests that a command runs."""
-    if "tests.external.windows.run" in words:
-        return {test for test in marks if test.startswith("tests/external/windows/")}
-    if "pytest" not in words or "-k" in words:
-        return set()
     parser = argparse.ArgumentParser()
     parser.add_argument("-m", default="True")
-    parser.add_argument("--ignore", action="append", default=[])
-    options, others = parser.parse_known_args(words[words.index("pytest") + 1 :])
-    paths = [one for one in others if one.startswith("tests")] or ["tests"]
-    taken, ignored = (tuple(one + end for one in some for end in "/:") for some in (paths, options.ignore))
+    parser.add_argument("--deselect", action="append", default=[])
+    options, others = parser.parse_known_args(words)
+    paths = [one for one in others if one.startswith(("tests", "@"))] or ["tests"]
+    taken, ignored = tuple(one + end for one in paths for end in "/:"), tuple(options.deselect)
     expression = compile(options.m, "-m", "eval")
     return {
         test
@@ -107,16 +113,18 @@ def selected(words, marks):
 
 
 @pytest.mark.long
-def test_every_test_belongs_to_a_tier(commands, tmp_path):
+def test_every_test_belongs_to_a_tier(tmp_path):
     subprocess.run([sys.executable, "-c", COLLECT, tmp_path / "marks"], cwd=ROOT, check=True)
     marks = json.loads((tmp_path / "marks").read_text())
-    assert marks.keys() - set().union(*(selected(words, marks) for words in commands)) == set()
+    others = marks.keys() - set().union(*(selected(words, marks) for words in commands()))
+    assert [one for one in others if not one.startswith("tests/external/windows/")] == []  # run under Wine
     assert [one for one in marks if one.startswith("tests/external/") != ("external" in marks[one])] == []
 
 
 @pytest.mark.long
-def test_every_script_belongs_to_a_tier(commands):
-    words, tests = {word for command in commands for word in command}, ROOT / "tests"
+def test_every_script_belongs_to_a_tier():
+    tests = ROOT / "tests"
+    words = {word for one in CHECKS.values() for word in f"{one.get('tools')} {one['run']}".split()}
     scripts = {
         path.relative_to(tests).as_posix()
         for path in tests.rglob("*")
@@ -128,65 +136,72 @@ def test_every_script_belongs_to_a_tier(commands):
     assert [one for one, by in STARTED_BY.items() if Path(one).stem not in (tests / by).read_text()] == []
 
 
-def test_the_workflow_runs_every_step_and_the_release_tier(run):
-    *_, merge, night, _ = JOBS["external"]["steps"]
-    steps = {*MATRIX["step"], *(job["step"] for job in MATRIX["include"]), *merge["run"].split()[1:]}
-    assert steps == listed(run("--help").stdout).keys() - {"long-tests"}  # it has them in parts
-    assert (night["run"], night["if"]) == ("make test-release", "github.event_name == 'schedule'")
+def test_the_workflow_runs_both_tiers_and_names_only_checks():
+    assert {".ci/run", "make test-release"} <= {step.get("run") for step in JOBS["main"]["steps"]}
+    assert {name for job in MATRIX for name in job["checks"].split()} <= CHECKS.keys()
 
 
 def test_the_workflow_has_the_oldest_and_newest_python():
     oldest, *_, newest = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
-    assert {*MATRIX["python"], *(job["python"] for job in MATRIX["include"])} == {oldest, newest}
+    assert {job["python"] for job in MATRIX} == {oldest, newest}
 
 
-def test_each_step_has_its_targets(run):
-    targets = " ".join(re.findall(r"(?m)^\.PHONY: (.*)", (ROOT / "Makefile").read_text()))
-    assert set(" ".join(listed(run("--help").stdout).values()).split()) <= {*targets.split(), "QUICK=1"}
+def test_make_reaches_every_check_and_checks_call_only_real_targets():
+    targets = set(" ".join(re.findall(r"(?m)^\.PHONY: (.*)", (ROOT / "Makefile").read_text())).split())
+    assert CHECKS.keys().isdisjoint({*targets, *os.listdir(ROOT)})
+    scripts = " ".join(f"{one.get('tools')} {one['run']}" for one in CHECKS.values())
+    assert set(re.findall(r"\bmake (?:--silent )?([a-z-]+)", scripts)) <= targets
 
 
-def test_without_a_name_each_local_step_runs_once(run):
-    steps = listed(run("--help").stdout)
-    only_by_name = "tests-", "released", "all-macos", "kernels-interpreted"
-    local = [steps[name] for name in steps if not name.startswith(only_by_name)]
-    done = run()
-    assert (done.returncode, sorted(made(done))) == (0, sorted(local))
+def test_a_merge_runs_its_checks_with_its_variables_until_one_fails(checkout):
+    assert run(checkout)[::2] == (0, ["first small", "second"])
+    (checkout / "broken").touch()
+    status, output, ran = run(checkout)
+    assert (status, ran) == (1, ["first small"]) and "first FAILED" in output
 
 
-def test_named_steps_run_until_one_fails(run):
-    done = run("site", "types", "demo", failing="types")
-    assert (done.returncode, made(done)) == (1, ["site", "types"])
+def test_named_checks_run_without_the_variables_of_a_tier(checkout):
+    assert run(checkout, "third", "first")[::2] == (0, ["third", "first "])
+    (checkout / "broken").touch()
+    assert run(checkout, "first", "third")[::2] == (1, ["first "])
 
 
-def test_an_unknown_name_lists_the_steps_and_runs_none(run):
-    done = run("site", "sight")
-    assert (done.returncode, made(done)) == (2, [])
-    assert "sight" in done.stderr and "site" in listed(done.stderr)
+def test_an_unknown_name_lists_the_checks_and_runs_none(checkout):
+    status, output, ran = run(checkout, "first", "thirst")
+    assert (status, ran) == (2, []) and "thirst" in output and "second" in output
 
 
-def test_a_family_without_its_tools_is_named_in_the_last_lines(run):
-    done = run(failing="tools-kafka")
-    assert done.returncode == 0 and "made test-kafka" not in done.stdout
-    assert "NOT RUN on this host: kafka: tools-kafka lacks something" in done.stdout.splitlines()[-3:]
+def test_only_a_whole_merge_passes_without_the_tools_of_a_check(checkout):
+    (checkout / "bare").touch()
+    status, output, ran = run(checkout)
+    assert (status, ran) == (0, ["first small"])
+    assert output.splitlines()[-2] == "NOT RUN on this host: second: This needs Java."
+    assert run(checkout, "second")[0] and run(checkout, "--tier=release")[0]
 
 
-def test_a_family_that_has_its_tools_can_fail(run):
-    assert run(failing="test-kafka").returncode == 1
+def test_a_check_that_changes_the_tree_fails(checkout):
+    (checkout / ".gitignore").write_text("/build\n")
+    (checkout / ".ci/checks.toml").write_text(TABLE.replace(">>ran;", ">>stray;"))
+    status, output, _ = run(checkout)
+    assert status == 1 and "?? stray" in output
 
 
-def test_the_release_tier_goes_on_after_a_failure(run, folder):
-    done = run("network", "power", failing="test-network", release=True)
-    assert [line.split()[:2] for line in done.stdout.splitlines()] == [
-        ["network", "FAILED"],
-        ["power", "passed"],
-    ]
-    assert done.returncode == 1 and "ONLY='network'" in done.stderr
-    assert "lacks something" in (folder.parent / "build/release/network.log").read_text()
+def test_a_release_repeats_only_what_has_not_passed_for_this_package(checkout):
+    (checkout / "broken").touch()
+    status, output, ran = run(checkout, "--tier=release")
+    assert (status, ran) == (1, ["first large", "second"]) and "only these: first" in output
+    (checkout / "broken").unlink()
+    assert run(checkout, "--tier=release")[::2] == (0, ["first large"])
+    assert run(checkout, "--tier=release")[::2] == (0, [])
+    (checkout / "cli/main.py").write_text("changed = True")
+    assert run(checkout, "--tier=release", "second")[::2] == (0, ["second"])
+    assert run(checkout, "--tier=release")[::2] == (0, ["first large"])
 
 
-def test_an_unknown_part_lists_the_parts_and_runs_none(run):
-    done = run("power", "flower", release=True)
-    assert (done.returncode, done.stdout) == (1, "") and "power" in listed(done.stderr)
+def test_a_check_that_lacks_external_data_has_not_passed_for_a_release(checkout):
+    (checkout / "data").write_text("SKIPPED: needs the external test data")
+    assert run(checkout, "--tier=release")[0] == 1
+    assert run(checkout, "--tier=release")[::2] == (1, ["second"])
 
 
 @pytest.mark.long

@@ -40,11 +40,7 @@ def test_the_set_up_prefers_a_supported_python(installed, chosen, warning, tmp_p
     assert warning in done.stderr if warning else not done.stderr
 
 
-def test_help_shows_the_three_tiers_and_the_opening_comment_has_the_rest():
+def test_help_shows_every_target_for_people():
     makefile = (ROOT / "Makefile").read_text()
     shown = set(re.findall(r"(?m)^#   make (\S+)", makefile))
-    targets = set(" ".join(re.findall(r"(?m)^\.PHONY: (.*)", makefile)).split())
-    comment = makefile.partition("\n\n")[0]
-    listed = set(" ".join(re.findall(r"`([^`]+)`", comment)).split())
-    assert len(shown) == 6 and {"test", "test-release"} <= shown and "\n#   .ci/run " in makefile
-    assert targets - shown - listed == {"help", "$(TOOLS)", "node"}  # the last two only set up others
+    assert shown - {"CHECK"} == set(re.findall(r"(?m)^\.PHONY: help (.*)", makefile)[0].split())

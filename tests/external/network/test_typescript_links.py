@@ -16,7 +16,7 @@ pytestmark = [
     pytest.mark.external,
     pytest.mark.cluster,
     pytest.mark.xdist_group("network"),
-    pytest.mark.skipif(not (shutil.which("node") and TSC.exists()), reason="needs `make typescript`"),
+    pytest.mark.skipif(not (shutil.which("node") and TSC.exists()), reason="needs `make node-modules`"),
 ]
 RECOVERY_S_MAX = 30
 
