@@ -1,5 +1,5 @@
-"""Measures what it costs to load and change rules, to restart a cluster and to maintain its data.
+"""Measures what it costs to change rules and to restart a cluster.
 
-Several benchmarks publish meanwhile, to show whether that work delays matching. Start with `churn`.
-`changers` has the background clients that make the changes.
+Start with `churn`, which publishes meanwhile, to show whether changes delay matching. `changers` has the
+background clients that make them.
 """

@@ -9,8 +9,6 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from benchmarks.changes import builds
-from benchmarks.matching import retained
 from benchmarks.matching.suite import ITEMS, TARGETS, figures_of
 from benchmarks.papers import best_algorithms
 from pubsub_cluster.base.limits import Limits
@@ -29,7 +27,6 @@ from pubsub_cluster.papers.common.measuring.passes import time_passes
 from pubsub_cluster.papers.common.workloads import draw
 from pubsub_cluster.papers.common.workloads.rules import MISSING, Events, Rules, matching
 from pubsub_cluster.papers.rr4089.drift_workloads import DRIFTS
-from pubsub_cluster.tuner.builder import build_layout
 
 SMALL = {"many-clauses": 3, "all-match": 50}
 NAMES = (
@@ -183,40 +180,10 @@ def test_workload_report_gives_the_median_pass(monkeypatch: pytest.MonkeyPatch) 
     assert found["events from JSON"] == (500_000, "111,111 to 1,000,000")
 
 
-def test_retained_benchmark_rejects_wrong_matches(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(retained, "EVENTS", 2_000)
-    found = {figure.figure: figure.value for figure in retained.measure("SERVICE").figures()}
-    assert 0 < found["matches of a subscription, mean"] < 1
-    forms = retained.forms
-    monkeypatch.setattr(retained, "forms", lambda *arguments: forms(*arguments)[::-1])
-    with pytest.raises(WrongAnswer):
-        retained.measure("SERVICE")
-
-
 def test_bench_lists_all_workloads_and_refuses_unknown_ones() -> None:
     found = json.loads(CliRunner().invoke(cli, ["bench", "--list", "--json"]).output)
     assert [entry["name"] for entry in found] == list(WORKLOADS)
     assert CliRunner().invoke(cli, ["bench", "W9"]).exit_code == 2
-
-
-@pytest.mark.usefixtures("small_heap")
-def test_builds_benchmark_times_builds_and_rejects_a_stale_layout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A layout that still holds removed subscriptions fails the check."""
-    monkeypatch.setattr(builds, "CHANGES", (40,))
-    found = {figure.figure: figure for figure in builds.measure("W0", 3_000, 2).figures()}
-    assert found["build after 40 were replaced, whole"].value > 0.0
-    rules = WORKLOADS["W0"].make(subscriptions=100, seed=1).rules()
-    changing = builds.Changing(rules, 60, 1)
-    layout = build_layout(changing.catalogue, changing.writer.counts(), 1, None, 1)
-    value = np.zeros((60, len(rules.domains)), np.int32)
-    for row in range(60):
-        literals = rules.literal[rules.start[row] : rules.start[row + 1]]
-        value[row, rules.attribute[literals]] = rules.lo[literals]
-    events = Events(rules.domains, value)
-    builds.check(changing, rules, layout, events)
-    changing.change(40)
-    with pytest.raises(WrongAnswer):
-        builds.check(changing, rules, layout, events)
 
 
 def test_drift_workload_replaces_old_subscriptions_with_the_new_distribution() -> None:
