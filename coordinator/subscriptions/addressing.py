@@ -23,7 +23,7 @@ from pubsub_cluster.language.subscription import Form, owned_form
 from pubsub_cluster.protocol.queues import QueueSettings
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.row_summaries import checksums_of
-from pubsub_cluster.registry.staging import LiveSubscription
+from pubsub_cluster.registry.row_table import LiveSubscription
 from pubsub_cluster.storage.change_groups import Change
 
 STEP_ROWS, COUNTING_S_MAX = 2_048, 2.0

@@ -17,7 +17,8 @@ from pubsub_cluster.language.record import DEFAULTS, SubscriptionRecord
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.sets import ApplyFields
 from pubsub_cluster.registry.prepared import Prepared
-from pubsub_cluster.registry.staging import Compiled, LiveSubscription
+from pubsub_cluster.registry.row_table import LiveSubscription
+from pubsub_cluster.registry.staging import Compiled
 from pubsub_cluster.storage.change_groups import Change
 
 Member: TypeAlias = tuple[str, int] | None

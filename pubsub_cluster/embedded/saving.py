@@ -19,7 +19,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.registry.registry import given_window
+from pubsub_cluster.registry.row_table import given_window
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.index.layout import LayoutView
 from pubsub_cluster.storage.backup_file import BACKUP_KIND, check_backup_path

@@ -14,7 +14,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import CallerError, PubSubError, StartError, UnknownIdError
-from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.progress import Progress
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, MARK, Scope, qualified, tenant_key, tenant_of
 from pubsub_cluster.language.lint.linter import Linter
@@ -28,14 +28,13 @@ from pubsub_cluster.registry.handle_order import HandleOrder
 from pubsub_cluster.registry.held import HeldChanges
 from pubsub_cluster.registry.owner_rows import OwnerRows
 from pubsub_cluster.registry.row_summaries import RowSummaries
-from pubsub_cluster.registry.row_versions import RowVersions
+from pubsub_cluster.registry.row_table import LiveSubscription, RowTable
 from pubsub_cluster.registry.snapshots import Snapshot
-from pubsub_cluster.registry.staging import Answer, Guard, LiveSubscription, Pace, Staging
+from pubsub_cluster.registry.staging import Answer, Guard, Pace, Staging
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
-from pubsub_cluster.shm.catalogue.id_index import MANY_IDS, IdIndex
+from pubsub_cluster.shm.catalogue.id_index import MANY_IDS
 from pubsub_cluster.shm.catalogue.packed import packed_ids
-from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.storage.change_groups import (
     ADDED,
@@ -46,7 +45,7 @@ from pubsub_cluster.storage.change_groups import (
     column_of,
     new_rows,
 )
-from pubsub_cluster.storage.details import Details, Members, OwnDetails
+from pubsub_cluster.storage.details import Details, Members
 from pubsub_cluster.system.fault_points import fault_point
 
 REPLAY_GROUP = 10_000
@@ -54,7 +53,7 @@ GONE = 0  # no change has this version
 _operation_of, _handle_of = operator.attrgetter("operation"), operator.attrgetter("handle")
 
 
-class Registry:
+class Registry(RowTable):
     """Owner of the catalogue's ids, handles and versions.
 
     Parameters
@@ -69,15 +68,7 @@ class Registry:
     Attributes
     ----------
     staging : Staging
-    reader : CatalogueReader
-        Of the present catalogue.
-    details : Details
-        Of the applied subscriptions.
-    expression_of : callable
-        Returns a row's expression as it was written. Its owner sets it, for updates that keep the expression.
     """
-
-    expression_of: Callable[[int], bytes]
 
     def __init__(
         self,
@@ -86,7 +77,7 @@ class Registry:
         limits: Limits,
         make_reader: Callable[[Schema, Limits], ExpressionReader] = ExpressionReader,
     ) -> None:
-        self.catalogue = catalogue
+        super().__init__(catalogue, limits.subscriptions_max)
         self.schema = schema
         self.limits = limits
         self.version = 0  # of the last applied change
@@ -95,30 +86,13 @@ class Registry:
         self.removed_count = 0  # rows removed since start-up
         self.base_rows = 0  # rows covered by the active layout
         self.removed_in_base = 0
-        self.reader = CatalogueReader.of(catalogue)
         self._tenants = RowTenants(self.reader)
         self._named_counts: Counter[int] | None = None  # live subscriptions, by the key of a named tenant
         self.rollbacks = 0
         self.on_change: Callable[[], None] | None = None  # after `apply` and `take_schema`
-        self._live = IdIndex(self.reader.id_bytes, limits.subscriptions_max)
-        self.details = Details()
         self._held: HeldChanges | None = None
-        self.row_versions = RowVersions()
         self._summaries: RowSummaries | None = None
-        self.staging = Staging(
-            schema,
-            limits,
-            self._live.find,
-            self.rows_of,
-            self._named,
-            self._live_row,
-            lambda row: self.row_versions.version_of(row),
-            lambda row: self.expression_of(row),
-            lambda: self.catalogue,
-            self._live.__len__,
-            make_reader,
-        )
-        self.staging.has_set = lambda name: name in self.details.sets
+        self.staging = Staging(self, schema, limits, make_reader)
 
     def summaries(self) -> RowSummaries:
         """Return those of the present epoch. They are kept from the first call on; an engine needs none."""
@@ -153,7 +127,7 @@ class Registry:
         stored = stored if change.enabled else PAUSED
         row = self.catalogue.append(handle, name, change.owner, stored, change.valid_from, change.valid_until)
         self.row_versions.add(row, version)
-        self._live.add(name, row)
+        self.ids.add(name, row)
         staging.next_version, staging.next_handle = version + 1, handle + 1
         self.version = version
         self.live_count += 1
@@ -203,10 +177,10 @@ class Registry:
         name = check_name(subscription_id, what="subscription id", limits=self.limits)
         if self._held is not None and (before := self._held.before.get(name)) is not None:
             return name, before[0], self._described(*before)
-        row = self._live.find(name)
+        row = self.ids.find(name)
         if not 0 <= row < self.catalogue.counts().rows:
             raise UnknownIdError("no subscription has this id", seen=name, remedy="Subscribe it first.")
-        return name, row, self._live_row(row, name)
+        return name, row, self.live_at(row, name)
 
     @property
     def sets(self) -> dict[str, Members]:
@@ -298,7 +272,7 @@ class Registry:
         self.staging.write_again(move.new)
         self.ready_move(move)
         self.switch_to(move.new)
-        self._live.renumber(new_row, self.reader.id_bytes)
+        self.ids.renumber(new_row, self.reader.id_bytes)
         self.row_versions, self._summaries = move.row_versions, move.summaries
         self.by_handle, self.by_owner = HandleOrder(), OwnerRows()
 
@@ -306,11 +280,11 @@ class Registry:
         """Go on with a copy of the catalogue."""
         reader = CatalogueReader.of(catalogue)
         self.catalogue, self.reader, self._tenants = catalogue, reader, RowTenants(reader)
-        self._live.id_of = reader.id_bytes
+        self.ids.id_of = reader.id_bytes
 
     def renumber_some(self, bucket_count: int) -> bool:
         """Renumber a slice of the id index after a cutover; return False when done."""
-        return self._live.renumber_some(bucket_count)
+        return self.ids.renumber_some(bucket_count)
 
     def store_predicates(self, forms: Sequence[Form], needed: CatalogueCounts) -> list[Form]:
         """Do `CatalogueWriter.store_predicates`, if there is room for `needed` beside the staged changes.
@@ -322,30 +296,6 @@ class Registry:
         """
         self.catalogue.ensure_capacity(CatalogueCounts(*map(operator.add, self.staging.reserved, needed)))
         return self.catalogue.store_predicates(forms)
-
-    def rows_of(self, names: Sequence[str]) -> list[int]:
-        """Return the row of each applied subscription; -1 for an unknown id."""
-        return self._live.find_many(names, self.reader.subscription_ids)
-
-    def _named(self, rows: Sequence[int]) -> tuple[list[int], list[str]]:
-        """Return handles and owners; undefined for negative rows."""
-        columns = self.catalogue.columns
-        of = np.maximum(np.array(rows, np.int64), 0)
-        handles: list[int] = columns.handle[of].tolist()
-        numbers = columns.owner[of].tolist()
-        known = {number: self.reader.owner_name(number) for number in set(numbers) if number >= 0}
-        return handles, [known.get(number, "") for number in numbers]
-
-    def _live_row(self, row: int, name: str) -> LiveSubscription:
-        return self._described(row, self.details.of(name))
-
-    def _described(self, row: int, details: OwnDetails) -> LiveSubscription:
-        columns = self.catalogue.columns
-        owner = self.reader.owner_name(int(columns.owner[row]))
-        windows = self.catalogue.counts().windows
-        window = window_of(columns, windows, row) if windows else None
-        valid_from, valid_until = given_window(window)
-        return LiveSubscription(int(columns.handle[row]), owner, valid_from, valid_until, *details)
 
     @fault_point("catalogue.apply")
     def apply(self, change_count: int) -> None:
@@ -388,7 +338,7 @@ class Registry:
         self._held = None
         key = tenant_key(tenant_of(held.changes[0].owner))  # a set is of one tenant
         if key and self._named_counts is not None:
-            self._named_counts[key] += len(self._live) - self.live_count
+            self._named_counts[key] += len(self.ids) - self.live_count
         self._show(held.changes)
         self.staging.leftovers += held.pools()
         if self.on_change is not None:
@@ -403,7 +353,7 @@ class Registry:
             self._apply_one(change, self._add_rows([change], [form]))
         self.version = change.version
         self.staging.drop_applied((change,))
-        self.live_count = len(self._live)
+        self.live_count = len(self.ids)
 
     def _apply(self, changes: list[Change], forms: Sequence[Form | None]) -> None:
         for run in self._written_runs(changes, forms):
@@ -425,7 +375,7 @@ class Registry:
     def _show(self, written: list[Change]) -> None:
         self.version = written[-1].version
         self.staging.drop_applied(written)
-        self.live_count = len(self._live)
+        self.live_count = len(self.ids)
 
     def _add_rows(self, changes: list[Change], forms: Sequence[Form]) -> int:
         """Count the rows that were written ahead, and append those of a set or a replay; return the first."""
@@ -447,7 +397,7 @@ class Registry:
             self._remove_rows(
                 [one for one, row in zip(changes, self.rows_of(names), strict=True) if row >= 0]
             )
-        self._live.add_many(names, first_row)
+        self.ids.add_many(names, first_row)
         self.row_versions.add_many(first_row, column_of(changes, "version"))
         if self._summaries is not None:
             self._summaries.put(slice(first_row, first_row + len(changes)), changes)
@@ -464,18 +414,18 @@ class Registry:
         self.row_versions.add(row, change.version)
         if self._summaries is not None:
             self._summaries.put(slice(row, row + 1), (change,))
-        before = -1 if change.operation == SUBSCRIBE else self._live.find(change.subscription_id)
+        before = -1 if change.operation == SUBSCRIBE else self.ids.find(change.subscription_id)
         if before < 0:  # includes a replayed update whose original was skipped
-            self._live.add(change.subscription_id, row)
+            self.ids.add(change.subscription_id, row)
         else:
             self._remove(before, change.version)
-            self._live.move(change.subscription_id, row)
+            self.ids.move(change.subscription_id, row)
 
     def _remove_rows(self, changes: list[Change]) -> None:
         """Remove the rows that some changes of distinct ids remove or replace."""
         names = [change.subscription_id for change in changes]
         handles = np.array([change.handle for change in changes])
-        rows = self._live.remove_many(
+        rows = self.ids.remove_many(
             names, lambda rows: np.array_equal(self.catalogue.columns.handle[rows], handles)
         )
         self.catalogue.remove_many(rows, [change.version for change in changes])
@@ -484,10 +434,10 @@ class Registry:
 
     def _forget(self, change: Change) -> None:
         """Apply one removal; in a replay, its subscription may have been skipped."""
-        if self._live.find(change.subscription_id) >= 0:
-            self._remove(self._live.remove(change.subscription_id), change.version)
+        if self.ids.find(change.subscription_id) >= 0:
+            self._remove(self.ids.remove(change.subscription_id), change.version)
             self.details.follow((change,))
-            self.live_count = len(self._live)
+            self.live_count = len(self.ids)
 
     def _remove(self, row: int, version: int) -> None:
         self.catalogue.remove(row, version)
@@ -525,16 +475,16 @@ class Registry:
         """Register the rows that the catalogue already holds, with their ids; only on a new registry."""
         is_live = self.catalogue.columns.removed_version[: len(names)] == 0
         if is_live.all():
-            self._live.fill(names)
+            self.ids.fill(names)
         else:
-            self._live.fill(list(itertools.compress(names, is_live.tolist())))
-            self._live.renumber(np.flatnonzero(is_live).astype(np.int32), self.reader.id_bytes)
-            while self._live.renumber_some(len(names)):
+            self.ids.fill(list(itertools.compress(names, is_live.tolist())))
+            self.ids.renumber(np.flatnonzero(is_live).astype(np.int32), self.reader.id_bytes)
+            while self.ids.renumber_some(len(names)):
                 pass
         self.details = details
         if self._summaries is not None and (named := details.queues.joined()):
             self._summaries.put_queues(np.array(self.rows_of(list(named)), np.int32), list(named.values()))
-        self.live_count = len(self._live)
+        self.live_count = len(self.ids)
         self.row_versions.extend(0, row_version)
 
     def start_at(self, version: int, next_handle: int) -> None:
@@ -635,13 +585,6 @@ class Registry:
                 elif change.operation == UPDATE or change.subscription_id in last:
                     last[change.subscription_id] = change.version
         return last
-
-
-def given_window(window: tuple[int, int] | None) -> tuple[int | None, int | None]:
-    """Return a window as it was given: None where it is unbounded."""
-    if window is None:
-        return None, None
-    return None if window[0] == INT64_MIN else window[0], None if window[1] == INT64_MAX else window[1]
 
 
 def _cannot_take_over(name: str, error: PubSubError) -> StartError:

@@ -63,6 +63,7 @@ from pubsub_cluster.protocol.sets import DIGEST_BITS
 from pubsub_cluster.registry.capacity import changes_bound
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.registry.prepared import NEW, UNSETTLED, Prepared
+from pubsub_cluster.registry.row_table import LiveSubscription, RowTable
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, CatalogueWriter
 from pubsub_cluster.storage.change_groups import (
     ADDED,
@@ -164,26 +165,6 @@ def _change_of(
     )  # fmt: skip
 
 
-class LiveSubscription(NamedTuple):
-    """The fields of a live subscription needed to update or remove it."""
-
-    handle: int
-    owner: str
-    valid_from: int | None
-    valid_until: int | None
-    metadata: bytes | None
-    enabled: bool
-    member: tuple[str, int] | None
-    clear_when: bytes | None
-    queue: tuple[str, ...]
-
-    def described(self) -> dict[str, Any]:
-        """Return the fields that `describe` always reports, with the metadata still encoded."""
-        fields = self._asdict()
-        del fields["member"], fields["clear_when"]
-        return fields | {"queue": list(self.queue) or None, "set": self.member and self.member[0]}
-
-
 class Compiled(NamedTuple):
     """A valid expression, and its JSON as the change log stores it."""
 
@@ -208,25 +189,6 @@ class _Plain(NamedTuple):
 class Staging:
     """Validates changes and assigns their versions and handles.
 
-    Parameters
-    ----------
-    schema : Schema
-    limits : Limits
-    find_row, find_rows : callable
-        Look up the rows of applied subscriptions by id; -1 if absent.
-    named : callable
-        Returns the handles and owners of rows.
-    live_of : callable
-        Returns the `LiveSubscription` for a row and id.
-    revision_of, expression_of : callable
-        Return the version of the change that made a row, and the expression of that change.
-    catalogue : callable
-        Returns the present catalogue.
-    count_live : callable
-        Returns the number of live, applied subscriptions.
-    make_reader : callable
-        Expression reader factory.
-
     Attributes
     ----------
     expressions : ExpressionReader
@@ -240,8 +202,6 @@ class Staging:
     guard : callable or None
         Sees each valid change just before it is staged, and may raise to refuse it. What it returns is
         called if the change's row then cannot be written.
-    has_set : callable
-        Returns whether a set, by its qualified name, has applied members.
     check_queues, carry_over : callable
         A cluster sets these to the methods of `Addressing`. An engine has no queues.
     check_size : callable
@@ -252,16 +212,9 @@ class Staging:
 
     def __init__(
         self,
+        table: RowTable,
         schema: Schema,
         limits: Limits,
-        find_row: Callable[[str], int],
-        find_rows: Callable[[Sequence[str]], list[int]],
-        named: Callable[[Sequence[int]], tuple[list[int], list[str]]],
-        live_of: Callable[[int, str], LiveSubscription],
-        revision_of: Callable[[int], int],
-        expression_of: Callable[[int], bytes],
-        catalogue: Callable[[], CatalogueWriter],
-        count_live: Callable[[], int],
         make_reader: Callable[[Schema, Limits], ExpressionReader] = ExpressionReader,
     ) -> None:
         self.schema = schema
@@ -271,7 +224,6 @@ class Staging:
         self.linter = Linter(schema, real_clock=False)
         self.conditions = ClearConditions(self.linter)
         self.guard: Guard | None = None
-        self.has_set: Callable[[str], bool] = lambda _: False
         self.check_size: Callable[[Iterable[Form | None], Iterable[Form | None]], None] = lambda *_: None
         self.check_queues: Callable[[str, tuple[str, ...]], None] = lambda *_: None
         self.carry_over: Callable[[Change, Form, LiveSubscription, Change | None], Change] = (
@@ -284,13 +236,8 @@ class Staging:
         self._make_reader = make_reader
         self.expressions = make_reader(schema, limits)
         self._with_check: dict[bytes, NormalForm] = {}
-        self._find_row = find_row
-        self._find_rows = find_rows
-        self._named = named
-        self._live_of = live_of
-        self._revision_of, self._expression_of = revision_of, expression_of
-        self._catalogue = catalogue
-        self._count_live, self._staged_live = count_live, 0  # applied; net staged
+        self._table = table
+        self._staged_live = 0  # what the staged changes add to the number of subscriptions
         self.leftovers: list[Any] = []
         self._overlay: MutableMapping[str, Change] = {}  # by id: the last staged change
         self._changes: list[Change] = []  # in version order
@@ -362,7 +309,7 @@ class Staging:
             staged = stage(given)
             self.check_size(islice(self._forms, first), self._forms[first:])
             # A small set may still wait for its commit, and rows are in the order of their versions.
-            self._write(self._catalogue(), slice(self._written_count, None))
+            self._write(self._table.catalogue, slice(self._written_count, None))
         except Exception:
             for undo in filter(None, reversed(undos)):
                 undo()
@@ -413,8 +360,8 @@ class Staging:
         plain = self._quickly(self._plain, items)
         until_s = time.monotonic() + self.pace.pass_s
         are_new = [False] * len(plain.forms)
-        if self._count_live() + self._staged_live + len(plain.forms) <= self.limits.subscriptions_max:
-            rows = self._find_rows(plain.ids)
+        if len(self._table.ids) + self._staged_live + len(plain.forms) <= self.limits.subscriptions_max:
+            rows = self._table.rows_of(plain.ids)
             are_new = [row < 0 and form is not None for row, form in zip(rows, plain.forms, strict=True)]
         results: list[tuple[Change, Answer] | Exception] = []
         for is_new, alike in groupby(are_new):
@@ -431,9 +378,9 @@ class Staging:
         if self.guard is not None:
             return self.each(self.unsubscribe, ids)
         texts = [name if type(name) is str else "" for name in ids]
-        rows = self._find_rows(texts)
+        rows = self._table.rows_of(texts)
         results: list[tuple[Change, Answer] | Exception] = []
-        for name, row, handle, owner in zip(ids, rows, *self._named(rows), strict=True):
+        for name, row, handle, owner in zip(ids, rows, *self._table.handles_and_owners(rows), strict=True):
             if row < 0 or name in self._overlay:
                 try:
                     results.append(self.unsubscribe(name))
@@ -596,7 +543,7 @@ class Staging:
         answer = self._stage_row(change, form, is_of_set=compiled is not None)
         if change.member and isinstance(item, dict) and "set" in item and "join" in item:
             name = change.member[0]
-            if self.has_set(qualified(tenant_of(change.owner), name)):
+            if qualified(tenant_of(change.owner), name) in self._table.details.sets:
                 answer["warnings"] = [*answer.get("warnings", ()), *findings_to_json([_joined_by_item(name)])]
         self.next_handle += 1
         return change, answer
@@ -606,7 +553,7 @@ class Staging:
     ) -> tuple[Change, Form]:
         """Return the change that `subscribe` would stage, and the form of its expression."""
         limits, handle = self.limits, self.next_handle
-        if (live := self._count_live() + self._staged_live + 1) > limits.subscriptions_max:
+        if (live := len(self._table.ids) + self._staged_live + 1) > limits.subscriptions_max:
             what, remedy = "live subscriptions", "Unsubscribe some; expired ones count too."
             check_limit("subscriptions_max", live, limits.subscriptions_max, what, remedy)
         body = item.body() if type(item) is ChangeItem else item
@@ -633,7 +580,7 @@ class Staging:
         if name in self._overlay:  # a rollback may give its version to another change
             revision = UNSETTLED
         elif change.operation != SUBSCRIBE:
-            revision = self._revision_of(self._find_row(name))
+            revision = self._table.row_versions.version_of(self._table.ids.find(name))
         if form is None:
             prepared.append(change, None, revision)
             return
@@ -649,12 +596,14 @@ class Staging:
         drafts = prepared.changes
         ids, are_new = list(map(_id_of, drafts)), [one.operation == SUBSCRIBE for one in drafts]
         if (
-            self._count_live() + self._staged_live + sum(are_new) > self.limits.subscriptions_max
+            len(self._table.ids) + self._staged_live + sum(are_new) > self.limits.subscriptions_max
             or len(set(ids)) < len(ids)
             or not self._overlay.keys().isdisjoint(ids)
         ):
             return []
-        if [NEW if row < 0 else self._revision_of(row) for row in self._find_rows(ids)] != prepared.revisions:
+        if [
+            NEW if row < 0 else self._table.row_versions.version_of(row) for row in self._table.rows_of(ids)
+        ] != prepared.revisions:
             return []
         try:
             self.check_size(self._forms, prepared.forms)
@@ -761,7 +710,7 @@ class Staging:
                 name += "'"
             return name
         last = self._overlay.get(name)
-        if self._find_row(name) >= 0 if last is None else last.operation != UNSUBSCRIBE:
+        if self._table.ids.find(name) >= 0 if last is None else last.operation != UNSUBSCRIBE:
             raise DuplicateIdError(
                 "a subscription with this id exists", seen=name, remedy="Use update, or another id."
             )
@@ -780,14 +729,22 @@ class Staging:
         if type(expected) is not int:
             raise ExpressionError("`if_revision` must be a `revision` from `describe`", seen=expected)
         change = self._overlay.get(name)
-        if expected != (self._revision_of(self._find_row(name)) if change is None else change.version):
+        if expected != (
+            self._table.row_versions.version_of(self._table.ids.find(name))
+            if change is None
+            else change.version
+        ):
             raise PreconditionError(
                 "the subscription has changed since this revision", seen=expected, remedy="Read it again."
             )
 
     def _expression(self, name: str) -> bytes:
         change = self._overlay.get(name)
-        return self._expression_of(self._find_row(name)) if change is None else change.expression or b""
+        return (
+            self._table.expression_of(self._table.ids.find(name))
+            if change is None
+            else change.expression or b""
+        )
 
     def find(self, name: str) -> LiveSubscription | None:
         """Return a subscription as it is after the staged changes; None if there is none."""
@@ -796,8 +753,8 @@ class Staging:
             if change.operation == UNSUBSCRIBE:
                 return None
             return LiveSubscription._make(_live_fields(change))
-        row = self._find_row(name)
-        return None if row < 0 else self._live_of(row, name)
+        row = self._table.ids.find(name)
+        return None if row < 0 else self._table.live_at(row, name)
 
     def compile(self, body: dict[str, Any]) -> Compiled:
         """Compile an item's expression; raises `CallerError`, or `NotQuick` as the pace says."""
@@ -872,7 +829,7 @@ class Staging:
     def _reserved_with(self, needed: CatalogueCounts) -> CatalogueCounts:
         """Reserve space for more rows of a set, so that writing them cannot fail; return the total."""
         total = CatalogueCounts._make(map(add, self.reserved, needed))
-        self._catalogue().ensure_capacity(total)
+        self._table.catalogue.ensure_capacity(total)
         return total
 
     def changes(self) -> list[Change]:
@@ -909,7 +866,7 @@ class Staging:
     def forget(self, version: int) -> None:
         """Discard all staged changes; `version` is the last applied one."""
         self._changes, self._forms, self._written_count = [], [], 0
-        self._catalogue().take_back()
+        self._table.catalogue.take_back()
         self.reserved = NO_COUNTS
         self._staged_live = 0
         self._clear_overlay()

@@ -60,7 +60,7 @@ def test_groups_committed_together_are_applied_in_order() -> None:
     assert together.idle and one_by_one.idle and store.reports == []
     assert content(together._registry) == content(one_by_one._registry)
     assert together._registry.version == one_by_one._registry.version == 8
-    assert [together._registry._live.find(name) for name in "ab"] == [3, -1]
+    assert [together._registry.ids.find(name) for name in "ab"] == [3, -1]
 
 
 def test_committed_groups_are_applied_in_bounded_steps() -> None:
