@@ -61,14 +61,14 @@ from pubsub_cluster.coordinator.maintenance.full_backup.recovery import (
 from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService, report_restore
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
+from pubsub_cluster.coordinator.migrations.full_queues import migrate_queues
+from pubsub_cluster.coordinator.migrations.misread_times import forget_misread_times
 from pubsub_cluster.coordinator.queues.backlog.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.queues.consuming.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.queues.figures import queue_status
 from pubsub_cluster.coordinator.queues.service import DurableService
 from pubsub_cluster.coordinator.queues.store.catalogue_mark import CatalogueMark
-from pubsub_cluster.coordinator.queues.store.order_migration import forget_misread_times
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.queues.store.queue_migration import migrate_queues
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut

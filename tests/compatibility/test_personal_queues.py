@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.migrations.full_queues import migrate_queues
 from pubsub_cluster.coordinator.queues.backlog.queues import NO_ACCOUNT, Definition
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.queues.store.queue_migration import migrate_queues
 from pubsub_cluster.protocol.access import new_secrets
 from tests.support.outbox_driver import OutboxDriver
 

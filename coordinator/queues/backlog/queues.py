@@ -68,7 +68,7 @@ class Definition(msgspec.Struct, frozen=True):
         An account that is bound to `sole_owner` has made or changed it. Unset if 0.2.0 or earlier stored it.
     moved_through : int
         The last sequence from before the outbox was moved to another change log, whose handles differ.
-        Notifications up to it are not retested; `queue_migration` uses that too.
+        Notifications up to it are not retested; `full_queues` uses that too.
     has_foreign_pairs : bool
         It may remember alerts from another change log.
     order_token : str
@@ -79,7 +79,7 @@ class Definition(msgspec.Struct, frozen=True):
         A start has suspended it, with its timers. This is apart from `suspended`, because
         a ``put`` must not end it, and its end must not resume a revoked account's webhook.
     is_on_full_chosen : bool
-        ``drop_oldest`` was asked for. Up to 0.8.0 it was also the default of a webhook (`queue_migration`).
+        ``drop_oldest`` was asked for. Up to 0.8.0 it was also the default of a webhook (`full_queues`).
     is_key_ttl_chosen : bool
         Any `key_ttl_s` was asked for. Up to 0.8.0 the default was stored as if it had been.
     has_split_keys : bool

@@ -1,4 +1,4 @@
-"""The outbox's SQLite file: its formats, its migrations and all its statements.
+"""The outbox's SQLite file: its formats, their migrations and all its statements.
 
 The outbox uses SQLite because SQLite already handles torn writes and full disks. The file is separate from
 the change log, which a restore replaces. Threads do the reading and writing, so that the poll loop can go on

@@ -12,9 +12,9 @@ from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.handlers import queues
+from pubsub_cluster.coordinator.migrations.full_queues import migrate_queues
 from pubsub_cluster.coordinator.queues.backlog.queues import Definition
 from pubsub_cluster.coordinator.queues.store.outbox_store import OutboxStore
-from pubsub_cluster.coordinator.queues.store.queue_migration import migrate_queues
 from pubsub_cluster.protocol.access import new_secrets
 from pubsub_cluster.protocol.queues import QueueSettings, Webhook
 from tests.support.outbox_driver import OutboxDriver

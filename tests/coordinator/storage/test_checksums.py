@@ -12,8 +12,8 @@ import pytest
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.maintenance import process
-from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
+from pubsub_cluster.coordinator.migrations.checksums import add_checksums
 from pubsub_cluster.coordinator.storage import change_log_format, log_compaction
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.settings_file import read_settings
