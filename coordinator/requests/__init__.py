@@ -9,7 +9,7 @@ To add a request, follow `Search`, or `Forget` for a request that changes someth
 1. Name it in `Op` in `protocol.messages`, give its reply a type in `protocol.replies`, and declare it here.
    If its work grows with what is stored, make the handler a generator that yields after each short step.
 2. Choose its `Effect`, which decides what a resend does. If it stores something, reply only after the write,
-   and add it to ``tests/integration/test_resent_requests.py``.
+   and add it to ``tests/integration/storage/test_resent_requests.py``.
 3. Write the call as a coroutine in `client.operations`, and add its blocking form to `Client`.
 4. Add it to the table of ops in ``docs/reference/protocol.md``. The tests of access, of wrong values and of
    the turns' bounds, and the simulation, fail until they send it too.

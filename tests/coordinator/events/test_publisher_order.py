@@ -1,4 +1,4 @@
-"""The limits of `PublisherOrder`; `tests/integration/test_publisher_order.py` tests the order itself."""
+"""The limits of `PublisherOrder`; `tests/integration/clients/` tests the order itself."""
 
 from types import SimpleNamespace
 

@@ -248,7 +248,7 @@ def test_a_shared_index_answers_before_and_after_the_switch(finish_compiling):
         client.subscribe("NOT z = 1", id="own")
         other.subscribe_many(whole_language.case(68, 10).items)
         next_generation(client)
-        command, root = [sys.executable, "-c", SHARED_INDEX, cluster.data_dir], Path(__file__).parents[2]
+        command, root = [sys.executable, "-c", SHARED_INDEX, cluster.data_dir], Path(__file__).parents[3]
         with subprocess.Popen(command, cwd=root, stdout=subprocess.PIPE, text=True) as reader:
             first_line = reader.stdout.readline()
             finish_compiling()

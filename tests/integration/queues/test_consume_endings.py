@@ -22,7 +22,7 @@ from tests.support.clusters import WAIT_S_MAX, wait_until
 from tests.support.proxy import LOOPBACK, free_port
 
 pytestmark = pytest.mark.cluster
-GUIDE = Path(__file__).parents[2] / "docs/guides/queues.md"
+GUIDE = Path(__file__).parents[3] / "docs/guides/queues.md"
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ from tests.support.operator_shell import shell
 from tests.support.proxy import LOOPBACK, free_port
 from tests.support.services import COMMAND, started
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 DOCKERFILE = (ROOT / "deploy/Dockerfile").read_text()
 UNIT = (ROOT / "deploy/pubsub-cluster.service").read_text()
 BACKUP = re.search(r"ExecStart=(.+)", (ROOT / "deploy/pubsub-cluster-backup.service").read_text())[1].split()

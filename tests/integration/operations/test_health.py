@@ -23,7 +23,7 @@ from tests.support.clusters import wait_until
 from tests.support.gateways import raw_request, raw_response, tenant_client
 
 pytestmark = pytest.mark.cluster
-DOCS = Path(__file__).parents[2] / "docs" / "operations"
+DOCS = Path(__file__).parents[3] / "docs" / "operations"
 LARGE = f"a IN ({','.join(map(str, range(8_000)))})"
 
 
