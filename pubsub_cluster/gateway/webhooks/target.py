@@ -7,7 +7,6 @@ neither the URL nor the response, which may hold secrets.
 
 import contextlib
 import errno
-import inspect
 import os
 import socket
 import string
@@ -28,9 +27,6 @@ from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 
 RESPONSE_BYTES_MAX = 64 << 10  # of each header, and of the part of the body that is read
 RESPONSE_HEADERS_MAX = 256
-_HEAD_LIMITS: dict[str, Any] = {"max_line_size": RESPONSE_BYTES_MAX, "max_field_size": RESPONSE_BYTES_MAX}
-if "max_headers" in inspect.signature(aiohttp.ClientSession).parameters:  # older versions have no such limit
-    _HEAD_LIMITS["max_headers"] = RESPONSE_HEADERS_MAX
 KEEP_ALIVE_S = 4.0  # many servers close an idle connection after 5 s
 DEFAULT_HEADERS = {"content-type": "application/json", "user-agent": "pubsub-cluster"}
 NOT_HTTP = "the response is not valid HTTP"
@@ -72,7 +68,9 @@ class Target:
             trust_env=False,
             response_class=Response,
             read_bufsize=RESPONSE_BYTES_MAX,
-            **_HEAD_LIMITS,
+            max_line_size=RESPONSE_BYTES_MAX,
+            max_field_size=RESPONSE_BYTES_MAX,
+            max_headers=RESPONSE_HEADERS_MAX,
         )
 
     async def post(self, body: bytes, headers: Mapping[str, str]) -> Failure | None:
