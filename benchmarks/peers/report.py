@@ -135,6 +135,12 @@ def better_time_us(run: dict[str, Line], peer: str) -> float:
     return min(float(run[f"{peer}, {quantity}"]["value"]) for quantity in ("batch", "single"))
 
 
+def shares_of(lines: list[Line], peer: str) -> list[tuple[Line, float]]:
+    """Return the batched time of `Engine` on each workload of a peer, and its share of the peer's."""
+    runs = [(run[f"{ENGINE}, batch"], run) for _, _, run in _usual_runs(lines) if f"{peer}, batch" in run]
+    return [(ours, float(ours["value"]) / better_time_us(run, peer)) for ours, run in runs]
+
+
 def claim(lines: list[Line]) -> str:
     """Return one sentence on the batched speed beside event-ruler, over all workloads that it ran."""
     runs = [run for _, _, run in _usual_runs(lines) if f"{RULER} / {ENGINE}, batch" in run]

@@ -104,7 +104,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
         },
         run_per_row=True,
     ),
-    "alternatives-claim": readme_claims.alternatives_table,
+    "alternatives-claim": readme_claims.comparisons,
     "peers-claim": lambda: report.claim(read(report.CSV)),
     "peers-headline": _peers_headline,
     "peers-losses": lambda: report.losses(read(report.CSV)),

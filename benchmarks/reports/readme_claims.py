@@ -2,7 +2,9 @@
 
 import math
 
+from benchmarks.papers import best_algorithms
 from benchmarks.peers import alternatives, report, ticks
+from benchmarks.peers.systems import LUCENE, RULER
 from benchmarks.reports import releases, sizing
 from benchmarks.reports.sizing import SEARCHES, gib
 from benchmarks.reports.tables import NOT_MEASURED, Line, markdown_table
@@ -42,30 +44,46 @@ def size() -> str:
     )
 
 
-def alternatives_table() -> str:
-    """Return the cluster's CPU time relative to that of what users would build instead."""
-    recorded = read(report.CSV)
-    names = (f"{alternatives.NAME} in {alternatives.POSTGRES}", f"{ticks.NAME} with key")
-    runs = [report.lines_of(recorded, name, SEARCHES) for name in names]
-    if not all(runs):
-        return NOT_MEASURED
-    postgres, prices = map(_values, runs)
-    labels = {
-        "tell once in batches": "Matching and notifying, listings in batches",
-        "tell once singly": "Matching and notifying, one listing at a time",
-        alternatives.LOADING: "Loading the rules",
+def comparisons() -> str:
+    """Return our CPU time relative to that of other systems, wins first."""
+    recorded, papers = read(report.CSV), read("best_algorithms")
+    postgres, opensearch = (f"{alternatives.NAME} in {one}" for one in (alternatives.POSTGRES, "OpenSearch"))
+
+    def server(name: str, figure: str) -> list[tuple[Line, float]]:
+        return _found(report.lines_of(recorded, name, SEARCHES), figure)
+
+    of_ticks = [line for line in recorded if line["workload"].startswith(f"{ticks.NAME} with")]
+    ratios = {
+        "AWS event-ruler: routing events": report.shares_of(recorded, RULER),
+        "Lucene Monitor: saved searches": report.shares_of(recorded, LUCENE),
+        "OpenSearch: a million searches": server(opensearch, alternatives.ratio_of("match in batches")),
+        "PostgreSQL: the same, with notifying": server(
+            postgres, alternatives.ratio_of("tell once in batches")
+        ),
+        "The five papers' best algorithms": _found(
+            [line for line in papers if line["subscriptions"] == "100000"], best_algorithms.RATIO
+        ),
+        "PostgreSQL: one listing at a time": server(postgres, alternatives.ratio_of("tell once singly")),
+        "PostgreSQL: loading the searches": server(postgres, alternatives.ratio_of(alternatives.LOADING)),
+        "Sorted lists: bare price thresholds": _found(of_ticks, ticks.USUAL.ratio),
     }
-    ratios = {label: postgres[alternatives.ratio_of(kind)] for kind, label in labels.items()}
-    rows = [(label, f"{_ratio(ratio)} PostgreSQL's") for label, ratio in ratios.items()]
-    table = markdown_table((f"With {SEARCHES:,} rules", "Our CPU time"), rows)
-    release, of_ticks = map(releases.named, runs)
-    return (
-        f"{table}\n\nMedians of the rounds' ratios, with {release} on {runs[0][0]['cores']} cores. "
-        f"Bare price thresholds, 1,000 ticks at a time, take {_ratio(prices[ticks.USUAL.ratio])} "
-        f"the CPU time of sorted lists ({of_ticks})."
-    )
+    rows = [
+        (label, _span([ratio for _, ratio in found]), releases.named(line for line, _ in found))
+        for label, found in ratios.items()
+        if found
+    ]
+    if not rows:
+        return NOT_MEASURED
+    rates = [rate for _, rate in _found(of_ticks, ticks.RATE)]
+    reached = f" A million price alerts take {rounded(min(rates))} ticks a second or more." if rates else ""
+    table = markdown_table(("Compared with", "Our CPU time / theirs", "Our release"), rows)
+    return f"{table}\n\nEvents come in batches, unless stated. A range covers several workloads.{reached}"
 
 
-def _ratio(ratio: float) -> str:
-    """Return a share below one, and otherwise a factor of at least two digits."""
-    return f"{100 * ratio:.0f} % of" if ratio < 1 else f"{ratio:,.{int(ratio < 10)}f} times"
+def _found(lines: list[Line], figure: str) -> list[tuple[Line, float]]:
+    return [(line, float(line["value"])) for line in lines if line["figure"] == figure]
+
+
+def _span(ratios: list[float]) -> str:
+    ends = (f"{one:.{2 if one < 1 else 1}f}" for one in (min(ratios), max(ratios)))
+    return " to ".join(dict.fromkeys(ends))

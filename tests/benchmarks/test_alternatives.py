@@ -57,15 +57,20 @@ def test_the_readme_gives_wins_and_losses_as_ratios(tmp_path, monkeypatch):
     monkeypatch.setattr(record, "RESULTS", tmp_path)
     prices = Results(f"{ticks.NAME} with {KEY}", 1_000_000)
     prices.add_ratio(ticks.USUAL.ratio, [70], [7])
+    prices.add(ticks.RATE, "", 20_000)
+    cooled = Results(f"{ticks.NAME} with cooldown_s", 1_000_000)
+    cooled.add_ratio(ticks.USUAL.ratio, [84], [7])
+    cooled.add(ticks.RATE, "", 30_000)
     postgres = Results(f"{alternatives.NAME} in PostgreSQL", 1_000_000)
     for kind, ratio in ("tell once in batches", 0.8), ("tell once singly", 0.64), (alternatives.LOADING, 3):
         postgres.add(alternatives.ratio_of(kind), "", ratio)
-    record.write(report.CSV, Parts([prices, postgres]).figures())
+    record.write(report.CSV, Parts([prices, cooled, postgres]).figures())
     text = figures.BLOCKS["alternatives-claim"]()
     for row in (
-        "in batches | 80 % of PostgreSQL's |",
-        "at a time | 64 % of PostgreSQL's |",
-        "the rules | 3.0 times PostgreSQL's |",
-        "take 10 times the CPU time of sorted lists",
+        "with notifying | 0.80 |",
+        "at a time | 0.64 |",
+        "the searches | 3.0 |",
+        "price thresholds | 10.0 to 12.0 |",
+        "take 20,000 ticks a second",
     ):
         assert row in text
