@@ -53,8 +53,6 @@ def account() -> None:
 def add(name: str, data_dir: Path | None, as_json: bool, **rights: Any) -> None:
     """Create an account and print its credentials, once.
 
-    From the first account on, the TCP port requires a key, and clients without one are disconnected.
-
     \b
     Example:
       pubsub-cluster account add ann --tenant acme --role subscriber --json > ann.json

@@ -98,7 +98,7 @@ def check(
     from pubsub_cluster.cli.rules.field_search import FieldSearch
     from pubsub_cluster.file_matching.event_form import EventForm
     from pubsub_cluster.file_matching.readings import readings_of
-    from pubsub_cluster.language.lint.findings import ADVICE_CODES
+    from pubsub_cluster.language.lint.findings import ADVICE
     from pubsub_cluster.preview.run import preview_all
     from pubsub_cluster.protocol.disabled_rules import is_disabled_rule
     from pubsub_cluster.readers import Reader
@@ -157,7 +157,7 @@ def check(
         or (events and previews[0].refused_count)
         or (events and any(one.code == "date_format" for each in judged for one in each.warnings))
         or (no_fields and judged and not any(each.match_count for each in previews))
-        or (strict and any(one.code not in ADVICE_CODES for each in judged for one in each.warnings))
+        or (strict and any(one.code not in ADVICE for each in judged for one in each.warnings))
     ):
         raise SystemExit(EXIT_ERROR)
 

@@ -15,7 +15,7 @@ class QueueOutcome:
     ----------
     outcome : str
         Such as ``new``, ``waiting`` or ``already_reported``; the guide to checking lists them.
-    waits_for : {"digest", "hold", "cooldown", "silence"} or None
+    waits_for : {"digest", "hold", "cooldown", "silence", "delivery"} or None
     until : int or None
         The end of the wait or the cooldown, in microseconds since the epoch.
     text : str

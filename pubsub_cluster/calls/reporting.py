@@ -13,7 +13,7 @@ from pubsub_cluster.base.flags import flag
 from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.calls.changes import Subscription
 from pubsub_cluster.calls.matches import Matches
-from pubsub_cluster.language.lint.findings import ADVICE_CODES
+from pubsub_cluster.language.lint.findings import ADVICE
 
 
 def report_refused(matches: Matches, strict: bool) -> Matches:
@@ -111,6 +111,6 @@ def report_findings(results: Iterable[Subscription | PubSubError], reported: set
                     warn(
                         f"subscription {result.id!r}: {finding}",
                         SubscriptionWarning,
-                        finding.code not in ADVICE_CODES,
+                        finding.code not in ADVICE,
                     )
             reported.update(finding.code for finding in result.warnings)

@@ -9,6 +9,7 @@ from benchmarks.peers import report
 from benchmarks.reports import figures, paper_figures, readme_claims, releases, sizing, tables
 from docgen import commands, limits, python_reference
 from pubsub_cluster import client
+from pubsub_cluster.language.lint import findings
 
 
 @pytest.mark.long
@@ -143,6 +144,13 @@ def test_the_python_reference_covers_every_export() -> None:
     covered |= {kind.__name__ for kind in python_reference.CLASSES}
     covered |= set(re.findall(r"`(\w+Error)`", python_reference.PAGE.with_name("protocol.md").read_text()))
     assert {*pubsub_cluster.__all__, *client.__all__} <= covered
+
+
+def test_the_table_of_warning_codes_has_every_code_that_is_issued():
+    sources = (path.read_text() for path in (figures.ROOT / "pubsub_cluster").rglob("*.py"))
+    text = "".join(source for source in sources if "lint.findings import" in source)
+    issued = set(re.findall(r'Finding\(\s*"([a-z_]+)"', text))
+    assert issued - findings.ADVICE.keys() == findings.LIKELY_MISTAKES.keys()
 
 
 def test_the_page_of_limits_follows_its_constants(monkeypatch):

@@ -27,8 +27,6 @@ class AccountCalls:
     ) -> dict[str, Any]:
         """Create an account and return its credentials, which cannot be shown again.
 
-        From the first account on, the TCP port requires a key.
-
         Parameters
         ----------
         name : str
@@ -65,7 +63,7 @@ class AccountCalls:
     async def temporary_token(self, valid_s: float = 43_200.0) -> dict[str, Any]:
         """Create a ``token`` with all roles in the default tenant; return it with its ``name``.
 
-        It survives restarts, until it expires or is revoked. It does not make the TCP port require keys.
+        It survives restarts, until it expires or is revoked.
         """
         if not 0 < valid_s < math.inf:
             raise CallerError("`valid_s` must be a positive number of seconds", seen=valid_s)

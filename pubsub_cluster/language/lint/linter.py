@@ -45,7 +45,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.lint import rules, unindexed
 from pubsub_cluster.language.lint.areas import area_findings
-from pubsub_cluster.language.lint.findings import ADVICE_CODES, COST_CODE, Finding
+from pubsub_cluster.language.lint.findings import ADVICE, COST_CODE, Finding
 from pubsub_cluster.language.lint.searches import search_findings
 from pubsub_cluster.language.lint.selectors import MAY_DIFFER, dialect_findings
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
@@ -447,7 +447,7 @@ def _first(findings: _Found, expression: bytes) -> list[Finding]:
     constants = None
     for finding in filter(None, findings):
         if isinstance(finding, Finding):
-            (advice if finding.code in ADVICE_CODES else found).append(finding)
+            (advice if finding.code in ADVICE else found).append(finding)
         elif finding.constant is None:
             raise finding.error()
         elif len(expression) <= TEXT_BYTES_MAX:
