@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import textwrap
 from collections import Counter
@@ -72,7 +73,7 @@ def reproduce(
     """
     require_cluster_support("an experiment")  # even their list imports what Windows lacks
     try:
-        from pubsub_cluster.papers.figures import FIGURES
+        from pubsub_cluster.papers.figures import FIGURES, RECORDED
         from pubsub_cluster.papers.figures import reproduce as run
     except ModuleNotFoundError as missing:
         raise click.ClickException(
@@ -111,6 +112,11 @@ def reproduce(
         emit_json(reports)
     else:
         echo("In all: " + ", ".join(f"{verdict} {count}" for verdict, count in totals.most_common()))
+        recorded = json.loads(RECORDED.read_text())
+        found = {one["claim"]: one["verdict"] for report in reports for one in report["verdicts"]}
+        for claim, verdict in found.items():
+            if verdict not in (recorded[claim], "not decided"):
+                echo(f"{claim}: {verdict} here; recorded at the paper's scale: {recorded[claim]}")
 
 
 def _text(verdict: Verdict, claim: Claim) -> str:

@@ -9,6 +9,7 @@ Each experiment runs in its own process, to isolate its memory. ``--keep`` copie
 
 import argparse
 import csv
+import json
 import shutil
 import subprocess
 import sys
@@ -20,7 +21,7 @@ from pubsub_cluster.papers.common.experiments.outcome import SCALES
 from pubsub_cluster.papers.common.measuring import quiet
 from pubsub_cluster.papers.common.measuring.clock import timed
 from pubsub_cluster.papers.common.measuring.record import RESULTS, commit, facts, read
-from pubsub_cluster.papers.figures import FIGURES
+from pubsub_cluster.papers.figures import FIGURES, RECORDED
 
 FIELDS = (
     "claim",
@@ -67,6 +68,8 @@ def keep(lines: Sequence[dict[str, str]]) -> None:
         writer = csv.DictWriter(file, FIELDS, restval="", extrasaction="ignore")
         writer.writeheader()
         writer.writerows(sorted(everything, key=lambda line: line["claim"]))
+    verdicts = {line["claim"]: line["verdict"] for line in everything}
+    RECORDED.write_text(json.dumps(verdicts, indent=0, sort_keys=True) + "\n")
 
 
 def _record(name: str, scale: str, folder: Path, other_cpu: float) -> None:

@@ -9,6 +9,9 @@ from typing import Any
 
 from pubsub_cluster.papers.common.experiments.outcome import canvas, read_lines, save
 from pubsub_cluster.papers.common.measuring.record import RESULTS, ROOT
+from pubsub_cluster.papers.rr4089.experiments import sweep
+from pubsub_cluster.papers.topss.experiments import loading, matching_verdicts
+from pubsub_cluster.papers.topss.experiments.measures import PAPER_SIZES
 
 MARKED_POINTS_MAX = 20
 AXIS_LABELS = {"at": "share of inequalities", "from hour": "start of window, simulated hours"}
@@ -16,7 +19,10 @@ AXIS_LABELS = {"at": "share of inequalities", "from hour": "start of window, sim
 
 @dataclass(frozen=True)
 class Panel:
-    """Column `y` against `x`, with a curve per value of `series`; `log` names the logarithmic axes."""
+    """Column `y` against `x`, with a curve per value of `series`; `log` names the logarithmic axes.
+
+    `paper` has the paper's own points, by the name of our curve.
+    """
 
     title: str
     experiment: str
@@ -25,6 +31,7 @@ class Panel:
     series: str = "matcher"
     log: str = "xy"
     only: Mapping[str, tuple[Any, ...]] = field(default_factory=dict)
+    paper: Mapping[str, list[tuple[float, float]]] = field(default_factory=dict)
 
     def draw(self, axes: Any) -> None:
         """Plot the lines whose values are among those in `only`."""
@@ -34,7 +41,11 @@ class Panel:
                 curves.setdefault(line[self.series], []).append((line[self.x], line[self.y]))
         for name, points in curves.items():
             marker = "o" if len(points) <= MARKED_POINTS_MAX else ""
-            axes.plot(*zip(*points, strict=True), marker=marker, markersize=4, label=name)
+            (curve,) = axes.plot(*zip(*points, strict=True), marker=marker, markersize=4, label=name)
+            if name in self.paper:
+                axes.plot(*zip(*self.paper[name], strict=True), "x:", color=curve.get_color())
+        if self.paper:
+            axes.plot([], [], "x:", color="black", label="the paper's")
         axes.set(title=self.title, xlabel=AXIS_LABELS.get(self.x, self.x), ylabel=self.y)
         axes.set(**{f"{axis}scale": "log" for axis in self.log})
         if "y" not in self.log:
@@ -42,12 +53,20 @@ class Panel:
         axes.legend(fontsize="small")
 
 
+def _of_topss(times_ms: Mapping[str, tuple[float, ...]]) -> dict[str, list[tuple[float, float]]]:
+    ours = {"bit-matrix": "bit-wise", "list": "list-based", "sql-grouping-duckdb": "Kdb"}
+    return {name: list(zip(PAPER_SIZES, times_ms[theirs], strict=True)) for name, theirs in ours.items()}
+
+
+_RR4089: dict[str, list[tuple[float, float]]] = {
+    name: [(sweep.PAPER_SIZE, 10 * ms)] for name, ms in sweep.PAPER_MS.items()
+}
 _SIZE, _TIME = "subscriptions", "us per event"
 _TOPSS = {"matcher": ("bit-matrix", "list", "sql-grouping-duckdb", "sql-sequential-duckdb")}
 _RIABOV = {"framework": ("network",), "modes": (9,), "groups": (11,), "cells": (8,)}
 PANELS = {
     "rr4089": [
-        Panel("Figure 3a: matching", "rr4089-3a", _SIZE, "microseconds per event"),
+        Panel("Figure 3a: matching", "rr4089-3a", _SIZE, "microseconds per event", paper=_RR4089),
         Panel("Figure 3d: loading", "rr4089-3d", _SIZE, "seconds to load"),
         Panel("Figure 4a: schema drift", "rr4089-4a", "from hour", "events per second", "strategy", ""),
         Panel("Figure 4b: skew", "rr4089-4b", "from hour", "events per second", "strategy", ""),
@@ -62,8 +81,17 @@ PANELS = {
             only={"workload": ("T-MIX",)},
         ),
         Panel("Figure 3: counting", "topss-3", _SIZE, "ms per event", "association"),
-        Panel("Table 1: matching", "topss-table-1", _SIZE, "ms per event", only=_TOPSS),
-        Panel("Table 2: loading", "topss-table-2", _SIZE, "ms", only=_TOPSS),
+        Panel(
+            "Table 1: matching",
+            "topss-table-1",
+            _SIZE,
+            "ms per event",
+            only=_TOPSS,
+            paper=_of_topss(matching_verdicts.PAPER_MS),
+        ),
+        Panel(
+            "Table 2: loading", "topss-table-2", _SIZE, "ms", only=_TOPSS, paper=_of_topss(loading.PAPER_MS)
+        ),
     ],
     "riabov": [
         Panel(
@@ -78,12 +106,17 @@ PANELS = {
         for reading in ("mean", "total")
     ],
     "htree": [
-        Panel("Figure 4: subscriptions", "htree-4", _SIZE, _TIME, log="y"),
-        Panel("Figure 6: constraints", "htree-6", "constraints", _TIME, log="y"),
+        Panel("Figure 4 (paper: 12 times Tama's speed at 5 M)", "htree-4", _SIZE, _TIME, log="y"),
+        Panel("Figure 6 (paper: 30 times Tama's speed)", "htree-6", "constraints", _TIME, log="y"),
         Panel(
-            "Figure 8: levels", "htree-8", "indexed attributes", _TIME, log="y", only={_SIZE: (5_000_000,)}
+            "Figure 8 (paper: 5 to 35 times Tama's speed)",
+            "htree-8",
+            "indexed attributes",
+            _TIME,
+            log="y",
+            only={_SIZE: (5_000_000,)},
         ),
-        Panel("Figure 9: cells", "htree-9", "cells", _TIME, log="y"),
+        Panel("Figure 9 (paper: 7 to 35 times Tama's speed)", "htree-9", "cells", _TIME, log="y"),
     ],
     "lesub": [
         Panel("Subscriptions", "lesub-time", _SIZE, _TIME),

@@ -12,6 +12,8 @@ from pubsub_cluster.papers.riabov.experiments import experiments as riabov
 from pubsub_cluster.papers.rr4089.experiments import experiments as rr4089
 from pubsub_cluster.papers.topss.experiments import experiments as topss
 
+RECORDED = Path(__file__).with_name("verdicts.json")
+"""Each claim's verdict in the manual, which `benchmarks.papers.claims` records."""
 FIGURES: dict[str, Experiment] = {
     **rr4089.EXPERIMENTS,
     **topss.EXPERIMENTS,

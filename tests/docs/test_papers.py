@@ -1,6 +1,7 @@
 """All claims of the papers are listed, and all experiments have a name."""
 
 import csv
+import json
 import re
 
 import pytest
@@ -15,7 +16,7 @@ from pubsub_cluster.papers.common.experiments.mechanisms import check_mechanisms
 from pubsub_cluster.papers.common.experiments.noise import reviewed
 from pubsub_cluster.papers.common.experiments.outcome import Verdict, read_lines
 from pubsub_cluster.papers.common.measuring.record import RESULTS, ROOT, read
-from pubsub_cluster.papers.figures import FIGURES
+from pubsub_cluster.papers.figures import FIGURES, RECORDED
 
 CLAIMS = {"RR-4089": ("RR", 54), "TOPSS": ("TOPSS", 34), "RIABOV": ("RIABOV", 27), "HTREE": ("HTREE", 42)}
 CLAIMS |= {"LESUB": ("LESUB", 33)}
@@ -73,6 +74,15 @@ def test_reproduce_states_each_claim_and_checks_its_folder_first(tmp_path, monke
     monkeypatch.setitem(FIGURES, "riabov-4", FIGURES["riabov-4"]._replace(run=None))
     done = CliRunner().invoke(reproduce, ["riabov-4", "--out", str(tmp_path / "riabov-4.csv" / "more")])
     assert isinstance(done.exception, NotADirectoryError)
+
+
+def test_reproduce_names_the_verdicts_that_differ_from_the_recorded_ones(tmp_path, monkeypatch):
+    recorded = json.loads(RECORDED.read_text())
+    assert recorded == {row["claim"]: row["verdict"] for row in read("claims")}
+    (tmp_path / "other.json").write_text(json.dumps(recorded | {"HTREE-36": "fails"}))
+    monkeypatch.setattr("pubsub_cluster.papers.figures.RECORDED", tmp_path / "other.json")
+    done = CliRunner().invoke(reproduce, ["htree-t3", "--out", str(tmp_path)])
+    assert done.stdout.splitlines()[-1] == "HTREE-36: holds here; recorded at the paper's scale: fails"
 
 
 def test_each_experiment_has_a_duration():

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[4]
 RESULTS = ROOT / "benchmarks" / "results"
-GENERATED_PATHS = ("benchmarks/results", "docs", "README.md")
+GENERATED_PATHS = ("pubsub_cluster/papers/verdicts.json", "benchmarks/results", "docs", "README.md")
 FIELDS = (
     "workload",
     "subscriptions",
