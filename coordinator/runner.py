@@ -30,7 +30,7 @@ ENTRY_SIZE_BYTES = 4 << 10
 RETRY_AFTER_S = 0.05
 
 Kind: TypeAlias = Literal["delivery", "queue", "receive", "scan", "sweep", "summaries", "compaction"]
-OnError: TypeAlias = Callable[[PubSubError], None]
+type OnError = Callable[[PubSubError], None]
 CAUSES: dict[Kind, str] = {
     "delivery": "queues",
     "queue": "queues",

@@ -6,11 +6,10 @@ can also ask for a pause, or wait for a condition such as the end of a write. `r
 
 import contextlib
 from collections.abc import Callable, Generator, Iterable, Iterator
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
-Result = TypeVar("Result")
 Condition: TypeAlias = Callable[[], object]
-Steps: TypeAlias = Generator[Condition | float | None, None, Result]
+type Steps[Result] = Generator[Condition | float | None, None, Result]
 """After each step it yields None, seconds to pause, or a condition that is true when the next begins.
 
 A condition is tested in every turn, so it must be cheap.

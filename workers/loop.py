@@ -13,7 +13,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -55,7 +55,6 @@ SHARED_MATCHES_MAX = 1 << 20
 """With several publishers, a task is also parked at so many matches."""
 _FORK_OUTPUT = msgspec.msgpack.Decoder(dict[str, Any] | tuple[memoryview, list[Any]])
 _SIZE_BYTES = 8
-T = TypeVar("T")
 log = logging.getLogger("pubsub_cluster.worker")
 
 
@@ -241,7 +240,7 @@ class WorkerLoop:
             self._matcher = TaskMatcher(self._setup, self._send, catalogues)
             self._matcher.warm_up()
 
-        def run(work: Callable[[], T]) -> T:
+        def run[T](work: Callable[[], T]) -> T:
             return run_at_low_priority(work) if self._is_low_priority else work()
 
         if self._setup.engine != "layout":  # it is chosen to be measured, so nothing stands in for it

@@ -23,7 +23,7 @@ UPKEEP_TASK = 1 << 62
 """Stands for a worker's current task while it does work that belongs to no batch (`workers.upkeep`)."""
 
 Counts: TypeAlias = tuple[int, ...]
-AttributeLookup: TypeAlias = tuple[str, str, int, str, int]
+type AttributeLookup = tuple[str, str, int, str, int]
 """(attribute, number method, number constants, string method, string constants). A method is ``search``,
 ``direct`` or ``hash``.
 """

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Coroutine
 from multiprocessing.connection import Connection
-from typing import Any, TypeVar
+from typing import Any
 
 import nats
 import orjson
@@ -18,7 +18,6 @@ from benchmarks.peers.sides import NATS, SETTLE_S, Item, Message, OnEvent
 from pubsub_cluster import Engine
 from pubsub_cluster.papers.common.measuring.child import child_process
 
-T = TypeVar("T")
 REQUESTS, STREAM = "match", "stored"
 TIMEOUT_S = 120.0  # the first request may compile the kernels
 
@@ -39,7 +38,7 @@ class NatsSide:
         self._run(self._streams.add_stream(name=STREAM, subjects=[f"{STREAM}.*"]))
         self._unacknowledged: dict[str, Msg] = {}
 
-    def _run(self, call: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, call: Coroutine[Any, Any, T]) -> T:
         try:
             return self._runner.run(call)
         except (nats.errors.Error, OSError) as error:

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -43,8 +43,6 @@ ALERTS_FOLDER, ALERTS_FILE = "alerts", "alerts.ndjson"
 FOR_RULES = {"spark.sql.inMemoryColumnarStorage.compressed": "false"}
 """Ids and expressions rarely repeat, so Spark would build dictionaries of them for nothing."""
 
-R = TypeVar("R")
-
 
 @click.group(cls=CommandGroup)
 def prepare() -> None:
@@ -69,7 +67,7 @@ def _shared_options[R](command: Callable[..., R]) -> Callable[..., R]:
     return command
 
 
-def _schema_option(required: bool) -> Callable[[Callable[..., R]], Callable[..., R]]:
+def _schema_option[R](required: bool) -> Callable[[Callable[..., R]], Callable[..., R]]:
     return click.option(
         "--schema", "schema_file", required=required,
         type=SCHEMA_TYPE,

@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from pubsub_cluster.cli.output.progress import start_live
 from pubsub_cluster.cli.output.render import printable
@@ -17,8 +17,6 @@ from pubsub_cluster.cli.output.render import printable
 if TYPE_CHECKING:
     from rich.live import Live
     from rich.text import Text
-
-R = TypeVar("R")
 
 
 class Stages:
@@ -56,7 +54,7 @@ class Stages:
         if self._live is not None:
             self._live.refresh()
 
-    def run(self, name: str, work: Callable[[], R]) -> R:
+    def run[R](self, name: str, work: Callable[[], R]) -> R:
         """Run `work` as a named stage."""
         self.say(name)
         return work()

@@ -6,7 +6,7 @@ request for them and are dropped when the requests stop, so they cost nothing wh
 
 import time
 from collections import deque
-from typing import Any, TypeVar
+from typing import Any
 
 from pubsub_cluster.base.errors import CallerError, UnknownIdError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified
@@ -21,7 +21,6 @@ from pubsub_cluster.registry.registry import Registry
 MARKS_MAX = 1_000
 TAIL_IDLE_S = 5.0
 TAILS_MAX = 8  # different filters of one tenant
-_Watched = TypeVar("_Watched", History, Tail)
 
 
 class ActivityRecorder:
@@ -83,7 +82,9 @@ class ActivityRecorder:
             tenant: left for tenant, tails in self._tails.items() if (left := self._unexpired(tails))
         }
 
-    def _unexpired(self, watched: dict[str, tuple[_Watched, float]]) -> dict[str, tuple[_Watched, float]]:
+    def _unexpired[Watched: (History, Tail)](
+        self, watched: dict[str, tuple[Watched, float]]
+    ) -> dict[str, tuple[Watched, float]]:
         return {key: entry for key, entry in watched.items() if entry[1] > self._now_s()}
 
     def history(self, tenant: str, since: int) -> Timeline:

@@ -12,7 +12,7 @@ from pubsub_cluster.alerts.attributes import values_of
 from pubsub_cluster.alerts.keys import Spelling, event_keys
 from pubsub_cluster.alerts.ordering import Positions, positions_of
 from pubsub_cluster.base.arrays import U8
-from pubsub_cluster.coordinator.steps import Result, Steps
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.batch import Buffer
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import pieces_of
@@ -23,7 +23,7 @@ STEP_KEYS = 1 << 16  # plain attributes in one turn of the loop
 # A name with dots, or with positions, takes as long as so many of those in events of up to this size.
 STEPS_WEIGHT, TREE_WEIGHT, WEIGHED_SIZE_BYTES = 6, 40, 1_024
 POSITION_WEIGHT = 16
-_Reader = Callable[[Mapping[str, Any], Sequence[Buffer], Collection[int]], Result]
+type _Reader[Result] = Callable[[Mapping[str, Any], Sequence[Buffer], Collection[int]], Result]
 
 
 class BatchKeys(msgspec.Struct):
@@ -60,7 +60,7 @@ class BatchKeys(msgspec.Struct):
         parts = yield from self._read((name,), 1, functools.partial(values_of, name=name))
         return [value for part in parts for value in part]
 
-    def _read(self, names: Sequence[str], weight: int, read: _Reader[Result]) -> Steps[list[Result]]:
+    def _read[Result](self, names: Sequence[str], weight: int, read: _Reader[Result]) -> Steps[list[Result]]:
         header, count = self.header, self.header["event_count"]
         if header["format"] != "columns":
             nested = sum([TREE_WEIGHT if "[" in one else STEPS_WEIGHT * ("." in one) for one in names])

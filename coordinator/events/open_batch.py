@@ -6,7 +6,7 @@ that the worker wrote, and the views of it that only some callers need are made 
 """
 
 from collections.abc import Iterator
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -19,7 +19,7 @@ from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of, ma
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.workers.messages import Chaining
 
-Answered: TypeAlias = list[tuple[Publication, Reply]]
+type Answered = list[tuple[Publication, Reply]]
 
 
 class OpenBatch(msgspec.Struct):

@@ -7,7 +7,7 @@ and the next delivered one carries the drop count. Notifications for durable rec
 
 from collections import defaultdict
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import orjson
@@ -39,7 +39,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 KEEP_ALIVE_S = 30.0
 _NO_ORIGIN = {"publisher": "", "batch_id": ""}
 _EMPTY = Push({}, [], [], b"", b"", b"")
-_Plan: TypeAlias = tuple[list[Listener], list[int]]  # listeners of one connection, and the run of each
+type _Plan = tuple[list[Listener], list[int]]  # listeners of one connection, and the run of each
 
 
 class Dispatcher:

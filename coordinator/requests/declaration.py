@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from functools import cached_property
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, get_args
 
 import msgspec
 
@@ -19,8 +19,6 @@ from pubsub_cluster.protocol.messages import Fields, Message, Op
 
 if TYPE_CHECKING:  # the gateway reads the declarations too
     from pubsub_cluster.coordinator.components import Components
-
-_Kind = TypeVar("_Kind", bound="type[Request[Any]]")
 
 
 class Effect(enum.Enum):
@@ -83,7 +81,7 @@ class Declaration:
     needs_figures: bool = True
     starts_work: bool = True
 
-    def __call__(self, kind: _Kind) -> _Kind:
+    def __call__[Kind: type[Request[Any]]](self, kind: Kind) -> Kind:
         if kind.handle is Request.handle:
             raise TypeError(f"the request `{self.op}` has no handler")
         self.kind: type[Request[Any]] = kind

@@ -9,7 +9,6 @@ other events, and that mark therefore includes a hash of the content.
 
 from collections import OrderedDict
 from collections.abc import Hashable
-from typing import TypeAlias
 
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.protocol.batch_ids import HTTP_PUBLISHER, counted_batch, counted_request, is_generated
@@ -17,7 +16,7 @@ from pubsub_cluster.protocol.batch_ids import HTTP_PUBLISHER, counted_batch, cou
 BLOCK_BITS = 1_024
 BLOCKS_MAX = 65_536  # of all tenants; each takes less than 400 bytes
 CONTENT_BITS = 32
-Mark: TypeAlias = tuple[int, int, int]  # the hash that names a block, the mask of the batch's bits, and those
+type Mark = tuple[int, int, int]  # the hash that names a block, the mask of the batch's bits, and those
 
 
 def mark_of(

@@ -5,15 +5,15 @@ from typing import Any, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-I1: TypeAlias = npt.NDArray[np.int8]
+type I1 = npt.NDArray[np.int8]
 I2: TypeAlias = npt.NDArray[np.int16]
 I4: TypeAlias = npt.NDArray[np.int32]
 I8: TypeAlias = npt.NDArray[np.int64]
 U1: TypeAlias = npt.NDArray[np.uint8]
-U2: TypeAlias = npt.NDArray[np.uint16]
+type U2 = npt.NDArray[np.uint16]
 U4: TypeAlias = npt.NDArray[np.uint32]
 U8: TypeAlias = npt.NDArray[np.uint64]
-F4: TypeAlias = npt.NDArray[np.float32]
+type F4 = npt.NDArray[np.float32]
 F8: TypeAlias = npt.NDArray[np.float64]
 
 

@@ -11,7 +11,7 @@ import math
 import re
 from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
 
@@ -29,7 +29,6 @@ SEARCHED_CHARACTERS_PER_COST: Final = 4_000
 QUICK_COST_MAX: Final = 2_000
 """About a millisecond of work."""
 
-T = TypeVar("T")
 _REPEAT: Final = re.compile(r"\{(?:[0-9]+,)?([0-9]{1,4}),?\}")
 _active: ContextVar[Budget | None] = ContextVar("budget", default=None)
 
@@ -44,7 +43,7 @@ class Budget:
         self._characters = self._cost = self._spellings = 0
         self._patterns: dict[str, int] = {}
 
-    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+    def run[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function under this budget. An interrupt could leave a ``with`` block's budget active."""
         return self.context().run(function, *arguments)
 

@@ -4,14 +4,12 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
 
 PREFIX = "progress: "
 SIGN_S, LINE_S = 0.25, 5.0
 """The least time between two signs of life, and between two lines. A quicker step gives neither."""
 log = logging.getLogger("pubsub_cluster.coordinator")
 
-T = TypeVar("T")
 _listeners: list[Callable[[], None]] = []
 
 
@@ -52,7 +50,7 @@ class Progress:
             # A warning, because `Cluster` shows nothing less.
             log.warning("%s%s: %s%s", PREFIX, self._what, f"{self.done:,}", of)
 
-    def over(self, items: Iterable[T]) -> Iterator[T]:
+    def over[T](self, items: Iterable[T]) -> Iterator[T]:
         """Yield items, and count each when the next is asked for."""
         for item in items:
             yield item

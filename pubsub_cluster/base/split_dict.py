@@ -3,13 +3,11 @@
 from collections.abc import Iterable, Iterator, MutableMapping
 from itertools import chain, islice, repeat
 from operator import contains
-from typing import TypeVar
 
 PART_ITEMS_MAX = 1 << 17  # a resize takes a few milliseconds
-V = TypeVar("V")
 
 
-class SplitDict(MutableMapping[str, V]):
+class SplitDict[V](MutableMapping[str, V]):
     """Keeps each key in one of a few dictionaries. A full one gets no new key, so it is never resized."""
 
     def __init__(self, first: dict[str, V] | None = None) -> None:

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from functools import partial
 from itertools import islice
 from types import MappingProxyType
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 
@@ -47,7 +47,6 @@ from pubsub_cluster.protocol.messages import (
 )
 
 REQUESTS_IN_FLIGHT = 4
-_Part = TypeVar("_Part", bound=Sequence[Any])
 
 
 class _Entry:
@@ -310,18 +309,18 @@ class CatalogueCalls:
     async def _items_max(self) -> int:
         return min(ITEMS_PER_REQUEST, await self.limit("subscriptions_per_request_max"))
 
-    async def _send_parts(
+    async def _send_parts[Part: Sequence[Any]](
         self,
         op: Op,
         name: str,
-        parts: Iterable[tuple[_Part, bytes]],
+        parts: Iterable[tuple[Part, bytes]],
         more: Mapping[str, Any] = MappingProxyType({}),
-    ) -> AsyncGenerator[tuple[_Part, Request]]:
+    ) -> AsyncGenerator[tuple[Part, Request]]:
         """Send JSON lists as requests; yield each part with its finished request, in order.
 
         A part is encoded while earlier ones are in flight.
         """
-        sent: deque[_Part] = deque()
+        sent: deque[Part] = deque()
 
         def senders() -> Iterator[Sender]:
             for places, data in parts:

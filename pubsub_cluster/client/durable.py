@@ -9,7 +9,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from types import TracebackType
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -19,7 +19,7 @@ from pubsub_cluster.client.notifications import Notification
 
 KEYS_MAX = 65_536
 """Number of recent notification keys kept for deduplication."""
-EventKey: TypeAlias = tuple[str, str, int, int]
+type EventKey = tuple[str, str, int, int]
 
 
 def _key_of(notification: Notification) -> EventKey:

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from itertools import accumulate, chain, pairwise, repeat
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -19,7 +19,7 @@ from pubsub_cluster.protocol.multicast import Entries, MulticastRecord
 from pubsub_cluster.protocol.pushes import DurablePush, Push, columns_of, decode_durable_push, decode_push
 
 _ANY_SIZE = replace(DEFAULT_LIMITS, name_size_bytes_max=sys.maxsize)
-ListenKey: TypeAlias = tuple[str, str | None]
+type ListenKey = tuple[str, str | None]
 """An owner, and the name of a durable receiver."""
 
 

@@ -17,7 +17,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -50,7 +50,7 @@ BEAT_KEPT_S = 1.0  # after so long without a reply, the cluster may be quiet aga
 OFFSET_BYTES = 8
 _BRACE = ord("{")  # starts each JSON document here, and no MessagePack map
 
-OnSendError: TypeAlias = Callable[[Any, PubSubError], object]
+type OnSendError = Callable[[Any, PubSubError], object]
 
 
 def document_of(event: Any) -> bytes:

@@ -14,7 +14,7 @@ import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError, ProtocolError, PubSubError
 from pubsub_cluster.base.user_warnings import UnconfirmedEventWarning, warn
@@ -67,8 +67,6 @@ UNCONFIRMED = (
     "`Pending.result` after `publish_soon`."
 )
 
-T = TypeVar("T")
-_Listener = TypeVar("_Listener", bound=BaseListener)
 _inherited: list[Transport] = []  # a forked process must neither use nor finalise its parent's sockets
 log = logging.getLogger("pubsub_cluster.client")
 
@@ -172,7 +170,7 @@ class Session:
     def __exit__(self, *_: object) -> None:
         """End a blocking call."""
 
-    def unlocked(self, call: Callable[..., T], *args: Any) -> T:
+    def unlocked[T](self, call: Callable[..., T], *args: Any) -> T:
         """Make a call that may block; `SharedSession` releases its lock meanwhile."""
         return call(*args)
 
@@ -399,16 +397,16 @@ class Session:
         if connection.pending_count >= pending_max:
             await self._pump(lambda: connection.pending_count < pending_max, math.inf)
 
-    async def listen(
+    async def listen[Listener: BaseListener](
         self,
-        kind: Callable[..., _Listener],
+        kind: Callable[..., Listener],
         owner: Name,
         timeout_s: float | None,
         on_silence: Callable[[], None] | None = None,
         on_return: Callable[[], None] | None = None,
         on_notification: Callable[[Notification], object] | None = None,
         durable: str | None = None,
-    ) -> _Listener:
+    ) -> Listener:
         """Register a listener; a second one for the same owner and name takes the first one's place."""
         await self.hello()
         key = (name_text(owner), durable)

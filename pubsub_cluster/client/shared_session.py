@@ -15,7 +15,7 @@ import weakref
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.client.session import Outgoing, Session
@@ -23,7 +23,6 @@ from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S
 from pubsub_cluster.system.greenlets import start_daemon
 from pubsub_cluster.system.polling import Waker
 
-T = TypeVar("T")
 _END: Any = object()
 READER_IDLE_S = 1.0
 """The thread of `send` ends after this long without work, so that an unused client can be collected."""
@@ -102,7 +101,7 @@ class SharedSession(Session):
             turns.depth -= 1
             turns.lock.release()
 
-    def unlocked(self, call: Callable[..., T], *args: Any) -> T:
+    def unlocked[T](self, call: Callable[..., T], *args: Any) -> T:
         """Let other threads use the session during a call that may block."""
         depth = self._turns.depth
         try:
@@ -126,11 +125,11 @@ class SharedSession(Session):
         for _ in range(depth):
             self.__enter__()
 
-    def callback(self, call: Callable[..., T] | None) -> Callable[..., T] | None:
+    def callback[T](self, call: Callable[..., T] | None) -> Callable[..., T] | None:
         """Wrap an application's callback to run `unlocked`."""
         return None if call is None else partial(self.unlocked, call)
 
-    def items(self, items: Iterator[T]) -> Iterator[T]:
+    def items[T](self, items: Iterator[T]) -> Iterator[T]:
         """Wrap an application's iterator to advance `unlocked`."""
         while (item := self.unlocked(next, items, _END)) is not _END:
             yield item

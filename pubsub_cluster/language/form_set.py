@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, reduce
 from operator import and_, or_
-from typing import Any, TypeAlias
+from typing import Any
 
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.checks.storage import CARRIERS, check_of, has_check
@@ -22,7 +22,7 @@ from pubsub_cluster.language.reference.naive import Test, compile_expression
 EVENTS_AT_ONCE = 2_048
 """Callers pass at most this many, because the sets of an attribute take the square of it in bits."""
 
-_Clause: TypeAlias = tuple[int, list[int]]  # its form's key, and its literals in the order of testing
+type _Clause = tuple[int, list[int]]  # its form's key, and its literals in the order of testing
 _COSTS = {PredicateKind.SET: 0, PredicateKind.RANGE: 1, PredicateKind.EXISTS: 1, PredicateKind.TEXT: 3}
 
 

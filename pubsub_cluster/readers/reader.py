@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from operator import itemgetter
 from pathlib import Path
-from typing import IO, Any, TypeAlias, cast
+from typing import IO, Any, cast
 
 from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.language.cells import ALL_READINGS, Row, line_of
@@ -35,7 +35,7 @@ from pubsub_cluster.readers.formats.registry import CSV, XLSX, choose_format, ev
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.source import Format, Source
 
-Inputs: TypeAlias = Input | Iterable[Input]
+type Inputs = Input | Iterable[Input]
 
 
 class _CallbackError(Exception):

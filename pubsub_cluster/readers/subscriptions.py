@@ -56,7 +56,7 @@ from pubsub_cluster.readers.rules.validity import advise_format, bound_of_cell, 
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Format, Source, encode_record
 
 Entry: TypeAlias = tuple[Block, int, dict[str, Any]]
-OnQueue: TypeAlias = Callable[[Block, int, str, dict[str, Any]], None]
+type OnQueue = Callable[[Block, int, str, dict[str, Any]], None]
 
 _TABLES = ("csv", "xlsx", "parquet", "arrow")
 

@@ -15,7 +15,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import compress, count, groupby, islice, repeat
 from operator import add, attrgetter
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -86,8 +86,7 @@ KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
 
 Answer: TypeAlias = dict[str, Any]
 Undo: TypeAlias = Callable[[], None] | None
-Guard: TypeAlias = Callable[[Change], Undo]
-_Staged = TypeVar("_Staged")
+type Guard = Callable[[Change], Undo]
 
 _DEFAULT_RECORD = SubscriptionRecord()
 _id_of = attrgetter("subscription_id")
@@ -301,7 +300,7 @@ class Staging:
         )
         return self.linter.check(form, expression, valid_from, valid_until, is_stored=True)
 
-    def with_rows(self, stage: Callable[[Any], _Staged], given: Any) -> _Staged:
+    def with_rows[Staged](self, stage: Callable[[Any], Staged], given: Any) -> Staged:
         """Call a method that stages changes, and write their rows ahead. After an error, none is staged."""
         first, next_handle = len(self._changes), self.next_handle
         undos = self._undos = []

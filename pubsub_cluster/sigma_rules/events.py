@@ -32,13 +32,13 @@ from pubsub_cluster.readers.logs.exports import MARKERS, unwrapped
 from pubsub_cluster.sigma_rules.logsources import Alias, Where, default_logsources
 from pubsub_cluster.sigma_rules.modifiers import partial_references
 
-NormalEvent: TypeAlias = dict[str, "str | float | list[str | float]"]
+type NormalEvent = dict[str, "str | float | list[str | float]"]
 
 OBJECT_TEXTS_BYTES_MAX = DEFAULT_LIMITS.batch_size_bytes_max // 4
 """Of one event, if every object gets its text. Each level repeats all below it, and the event must still fit
 into a batch, so outer objects come first, and one that exceeds the rest gets no text."""
 
-_Objects: TypeAlias = list[tuple[int, str, Any]]  # with their depth and name
+type _Objects = list[tuple[int, str, Any]]  # with their depth and name
 _Values: TypeAlias = dict[str, list["str | float"]]
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 _WORDS_MAX = 6

@@ -11,28 +11,27 @@ import os
 import signal
 from collections.abc import Callable
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 VARIABLE = "PUBSUB_CLUSTER_FAULT_POINTS"
 
 _directory = os.environ.get(VARIABLE)
-_Given = ParamSpec("_Given")
-_Result = TypeVar("_Result")
 
 
-def fault_point(name: str) -> Callable[[Callable[_Given, _Result]], Callable[_Given, _Result]]:
+def fault_point[**Given, Result](name: str) -> Callable[[Callable[Given, Result]], Callable[Given, Result]]:
     """Decorate a function with the failpoints ``before.<name>`` and ``after.<name>``."""
     if _directory is None:
         return lambda function: function
     return _watched(Path(_directory), name)
 
 
-def _watched(directory: Path, name: str) -> Callable[[Callable[_Given, _Result]], Callable[_Given, _Result]]:
+def _watched[**Given, Result](
+    directory: Path, name: str
+) -> Callable[[Callable[Given, Result]], Callable[Given, Result]]:
     before, after = str(directory / f"before.{name}"), str(directory / f"after.{name}")
 
-    def mark(function: Callable[_Given, _Result]) -> Callable[_Given, _Result]:
+    def mark(function: Callable[Given, Result]) -> Callable[Given, Result]:
         @functools.wraps(function)
-        def watched(*args: _Given.args, **kwargs: _Given.kwargs) -> _Result:
+        def watched(*args: Given.args, **kwargs: Given.kwargs) -> Result:
             _reached(before)
             result = function(*args, **kwargs)
             _reached(after)

@@ -1,7 +1,7 @@
 """A catalogue as dense columns, for files: its live rows as `shm.catalogue.copy` leaves them."""
 
 import itertools
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -14,7 +14,7 @@ from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.store import FAMILY, CatalogueColumns, CatalogueCounts, CatalogueStore
 from pubsub_cluster.shm.segments.family import FamilySegment
 
-Arrays: TypeAlias = dict[str, npt.NDArray[Any]]
+type Arrays = dict[str, npt.NDArray[Any]]
 
 
 class PackedCatalogue(NamedTuple):

@@ -7,9 +7,8 @@ expected wastes, each rounded once, as in the implementation.
 from collections.abc import Sequence
 from fractions import Fraction
 from itertools import combinations
-from typing import TypeAlias
 
-PlainCell: TypeAlias = tuple[int, frozenset[int]]
+type PlainCell = tuple[int, frozenset[int]]
 
 
 def members(group: Sequence[PlainCell]) -> frozenset[int]:

@@ -36,7 +36,7 @@ BLOCK_CELLS = 64
 
 Measure: TypeAlias = Literal["total", "mean"]
 Start: TypeAlias = Literal["pairs", "heaviest", "growing"]
-Renewal: TypeAlias = Literal["move", "pass"]
+type Renewal = Literal["move", "pass"]
 MEASURES: tuple[Measure, ...] = ("total", "mean")
 METHODS = ("forgy", "pairwise", "spanning-tree")
 

@@ -15,7 +15,7 @@ Sets of cells are bitmaps in which each row starts a new word (`Grid.pack`, `Gri
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -24,8 +24,8 @@ from pubsub_cluster.base.arrays import F8, I4, I8, U8
 from pubsub_cluster.base.errors import CallerError, LimitError
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 
-Spacing: TypeAlias = Literal["quantile", "equal"]
-Bools: TypeAlias = npt.NDArray[np.bool_]
+type Spacing = Literal["quantile", "equal"]
+type Bools = npt.NDArray[np.bool_]
 
 CELLS_MAX = 1 << 17
 """Maximum cells per grid; each owner needs one bit per cell."""

@@ -7,7 +7,6 @@ safely be taken to hold.
 import math
 from functools import lru_cache
 from time import thread_time
-from typing import TypeAlias
 
 import numpy as np
 
@@ -40,7 +39,7 @@ BLOCK_VALUES = 1 << 16
 SLOW_BATCH_S = 0.2
 """The CPU time that a batch with a deadline spends on shared parts, which may be another tenant's."""
 
-_Entries: TypeAlias = tuple[I8, I4, I4]
+type _Entries = tuple[I8, I4, I4]
 """The start of each event, the attributes and the labels, as in `EncodedBatch`."""
 _INFINITIES = [number_key(-math.inf), number_key(math.inf)]
 _add_computed = FixedSignature(add_computed)

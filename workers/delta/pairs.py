@@ -13,7 +13,7 @@ from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import OK
 
 PAIRS_MIN = 16_384
-PairArrays: TypeAlias = tuple[I4, I4]
+type PairArrays = tuple[I4, I4]
 Step: TypeAlias = tuple[int, int, int]
 NO_PAIRS: PairArrays = frozen(np.zeros(0, np.int32)), frozen(np.zeros(0, np.int32))
 

@@ -4,11 +4,11 @@ Kernels cast so that Numba infers one machine type per variable. The casts are N
 type checker sees them as Python's, so that `int`, `float` and `bool` describe scalars of any width.
 """
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 import numpy as np
 
-Word: TypeAlias = int
+type Word = int
 """An unsigned 64-bit integer. Cast the other operand too: mixed with a signed one, it may become a float."""
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator
 from itertools import repeat
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple
 
 import numpy as np
 
@@ -33,8 +33,7 @@ ROWS_AT_ONCE = 512
 VALUES_AT_ONCE = 1 << 16
 """Each distinct value of some events takes a bit for each of them."""
 
-T = TypeVar("T")
-Steps: TypeAlias = Generator[float, None, T]
+type Steps[T] = Generator[float, None, T]
 """Work that yields the CPU seconds that it expects still to need. A step may raise `OutOfTime`."""
 _NO_ROWS = np.zeros(0, np.int32)
 

@@ -14,7 +14,7 @@ from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.protocol.batch import BooleanEntries, NumberEntries, RawBatch, TextEntries
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
-Whole: TypeAlias = npt.NDArray[Any]
+type Whole = npt.NDArray[Any]
 
 IS_CELL_PREFIX = "\udcff"
 """Before an attribute, it names the column that has a value where the attribute's values are one cell.

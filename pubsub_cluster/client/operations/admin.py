@@ -4,7 +4,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Iterable
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from pubsub_cluster.base.errors import ClusterError, ProtocolError, ReplyTimeoutError, error_from_dict
 from pubsub_cluster.base.flags import flag
@@ -16,7 +16,7 @@ JOB_TIMEOUT_S = 600.0
 AWAY_S_MAX = 180.0
 """How long a cluster may be unresponsive while it loads a restored catalogue."""
 _POLL_INTERVAL_S = 0.05
-StatsKind: TypeAlias = Literal["subscription", "owner", "group"]
+type StatsKind = Literal["subscription", "owner", "group"]
 
 
 class AdminCalls:

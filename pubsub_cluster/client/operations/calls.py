@@ -16,7 +16,7 @@ from datetime import datetime
 from functools import partial
 from itertools import islice
 from numbers import Integral
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal
 
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError, UnknownQueueError
 from pubsub_cluster.base.flags import flag
@@ -78,7 +78,7 @@ if TYPE_CHECKING:
 PENDING_MAX = 512
 """Maximum `publish_soon` requests in flight; more would overflow the socket queues."""
 
-AnswerName: TypeAlias = Literal["handles", "counts", "none"]
+type AnswerName = Literal["handles", "counts", "none"]
 _PUBLISH = Op.PUBLISH  # looking up a member of an enumeration is slow
 
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 from itertools import chain
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError, UndeliverableError
 from pubsub_cluster.client.blocking import run
@@ -42,7 +42,6 @@ STOP_S = 0.5  # how long a stop may go unnoticed while nothing is due
 PAUSE_S = 1.0  # after the cluster has failed
 QUIET_LEASES = 3  # a handler that takes longer is logged, and again whenever its time has doubled
 RENEWED_LEASES_MAX = 60  # then the handler counts as hung, and its lease ends as a failed attempt
-T = TypeVar("T")
 log = logging.getLogger("pubsub_cluster.client")
 
 
@@ -293,7 +292,7 @@ class _Consumer:
             delay_s = retry_delay_s(max(item.attempt for item in retried))
             await self._patiently(partial(nack, retried, delay_s=delay_s))
 
-    async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def _patiently[T](self, call: Callable[[], Awaitable[T]]) -> T:
         """Repeat a call for as long as waiting may help; raises `_Stopped`."""
         has_failed, end_s = False, time.monotonic() + self._outage_s_max
         while True:

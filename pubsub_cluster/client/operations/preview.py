@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.calls.changes import expression_json
@@ -18,8 +18,6 @@ from pubsub_cluster.protocol.messages import Op
 if TYPE_CHECKING:
     from pubsub_cluster.preview.effects import Item
     from pubsub_cluster.preview.report import Preview
-
-T = TypeVar("T")
 
 
 class PreviewCalls:
@@ -85,6 +83,6 @@ class PreviewCalls:
         schema, limits, sample = await self.sample()
         return await self._compute(lambda: effects(versions, sample, schema, limits))
 
-    async def _compute(self, work: Callable[[], T]) -> T:
+    async def _compute[T](self, work: Callable[[], T]) -> T:
         """Run `work`; `AsyncClient` moves it to a thread."""
         return work()

@@ -17,7 +17,7 @@ from datetime import time as TimeOfDay
 from datetime import timedelta, tzinfo
 from functools import cached_property, partial
 from itertools import batched
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -47,9 +47,9 @@ if TYPE_CHECKING:
 POLL_S_MAX = 0.75 * SILENCE_S  # a longer wait would look like a lost request
 ALARMS_PER_PAGE = 2_000
 HANDED_BACK_MAX = 100_000  # receipts; several times what one receive returns
-Included: TypeAlias = Literal["metadata", "expr"]
+type Included = Literal["metadata", "expr"]
 type AttributeName = str | NamedAttribute
-Receipts: TypeAlias = QueueItem | str | Iterable[QueueItem | str]
+type Receipts = QueueItem | str | Iterable[QueueItem | str]
 
 
 class QueueCalls:

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 import zmq
@@ -12,7 +12,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.protocol.access import TENANT_FRAME, TEST_TENANT_PREFIX, TOKEN_FRAME
 
-Credentials: TypeAlias = Mapping[str, Any] | str | os.PathLike[str]
+type Credentials = Mapping[str, Any] | str | os.PathLike[str]
 FILE_SIZE_BYTES_MAX = 1 << 16
 _KEY_OPTIONS = {
     "server_key": zmq.CURVE_SERVERKEY,

@@ -4,7 +4,7 @@ The body of any other route is never read, so a new route cannot accept an unche
 """
 
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from fastapi.routing import APIRoute
 from starlette.routing import BaseRoute
@@ -15,8 +15,6 @@ from pubsub_cluster.coordinator.access.rules import Principal, authorise
 from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.gateway.http.callers import Caller
 from pubsub_cluster.protocol.messages import Op
-
-_Endpoint = TypeVar("_Endpoint")
 
 
 class Needs(NamedTuple):
@@ -41,10 +39,10 @@ class Needs(NamedTuple):
                 raise
 
 
-def body_needs(*ops: Op, **fields: str) -> Callable[[_Endpoint], _Endpoint]:
+def body_needs[Endpoint](*ops: Op, **fields: str) -> Callable[[Endpoint], Endpoint]:
     """Mark a route that takes a body."""
 
-    def mark(endpoint: _Endpoint) -> _Endpoint:
+    def mark(endpoint: Endpoint) -> Endpoint:
         vars(endpoint)["needs"] = Needs(ops, fields)
         return endpoint
 

@@ -31,7 +31,7 @@ VALUE_HEADERS = (
 )
 
 Headers: TypeAlias = list[tuple[str, Any]]
-Outgoing: TypeAlias = tuple[bytes, bytes | None, Headers]
+type Outgoing = tuple[bytes, bytes | None, Headers]
 """Value, key and headers."""
 
 

@@ -15,7 +15,7 @@ searches and SQL, and all checks but one required circle or ANY.
 
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -34,7 +34,6 @@ SPELLINGS_MAX = 65_536
 ARRANGEMENTS_MAX, OUTLINE_SIZE_MAX = 512, 512
 KNOWN_SIZE_BYTES_MAX = 1_024  # bounds the time of look-ups, which no budget counts
 
-_Spelling = TypeVar("_Spelling", bytes, str)
 _DECLINED: Final = Declined, PubSubError, msgspec.MsgspecError, UnicodeError, RecursionError
 _decode_json: Final = msgspec.json.Decoder().decode
 
@@ -111,7 +110,9 @@ class ConditionCompiler:
         except msgspec.MsgspecError, UnicodeDecodeError:
             return [None] * len(expressions)
 
-    def _joined(self, spellings: list[_Spelling], compile_new: Callable[[_Spelling], Part]) -> Form | None:
+    def _joined[Spelling: (bytes, str)](
+        self, spellings: list[Spelling], compile_new: Callable[[Spelling], Part]
+    ) -> Form | None:
         outline, check, look_up = "", None, self._spellings.get
         numbers: list[int] = []
         for spelling in spellings:

@@ -68,7 +68,7 @@ phrase_test_of: Final = attrgetter("constants", "text_operator", "ignore_case", 
 SEARCH_LEVELS_MAX = 128
 """More than any search has, with all that its spellings add."""
 
-_Clauses: TypeAlias = tuple[tuple[int, ...], ...]
+type _Clauses = tuple[tuple[int, ...], ...]
 
 
 def normalise(

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
 from itertools import groupby
-from typing import Any, TypeAlias
+from typing import Any
 
 from pubsub_cluster.base.budget import spend_expansion
 from pubsub_cluster.base.limits import Limits, check_depth, check_limit
@@ -18,8 +18,8 @@ from pubsub_cluster.language.dialects.trees import all_of, any_of
 from pubsub_cluster.language.expression import ELEMENT, Atom, Expression, Quantified
 from pubsub_cluster.language.names import utf8_size_bytes
 
-Combination: TypeAlias = dict[str, Field]
-_Fields: TypeAlias = list[tuple[str, Field]]
+type Combination = dict[str, Field]
+type _Fields = list[tuple[str, Field]]
 
 NAMES_KEPT_MAX = 1_024
 _WORK_PER_NODE = 8

@@ -8,7 +8,7 @@ import enum
 import re
 import unicodedata
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from pubsub_cluster.base.limits import NEAR_WORDS_MAX, WORD_PATTERN_LENGTH_MAX
 from pubsub_cluster.language.strings.reading import Reading
@@ -68,7 +68,7 @@ class Doubt(enum.Enum):
     LENGTH = "is too long for a star, so its end is ignored"
 
 
-Doubts: TypeAlias = dict[Doubt, str]
+type Doubts = dict[Doubt, str]
 """The first text that raised each doubt."""
 
 

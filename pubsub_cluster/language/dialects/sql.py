@@ -5,7 +5,7 @@ values and expressions have two. The dialect of Service Bus overrides parts of t
 """
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pubsub_cluster.base.budget import spend_expansion
 from pubsub_cluster.base.errors import ExpressionError, TextSyntaxError
@@ -16,8 +16,6 @@ from pubsub_cluster.language.dialects.sql_logic import Operand, Truth
 from pubsub_cluster.language.dialects.trees import TRUE
 from pubsub_cluster.language.expression import Expression, Reference
 from pubsub_cluster.language.positions import error_at
-
-T = TypeVar("T")
 
 _OR, _AND, _TEST, _SUM, _PRODUCT = range(1, 6)
 _COMPARISONS: Final = ("=", "<>", "<", "<=", ">", ">=")
@@ -190,7 +188,7 @@ class SelectorParser:
             raise self._error(self._next, f"expected {description or kind}")
         return self._rest.pop()
 
-    def _apply(self, token: Token, meaning: Callable[..., T], *operands: Any) -> T:
+    def _apply[T](self, token: Token, meaning: Callable[..., T], *operands: Any) -> T:
         try:
             return meaning(*operands)
         except ExpressionError as error:

@@ -52,7 +52,7 @@ class Concatenation:
 
 
 Operand: TypeAlias = Constant | Reference | Arithmetic | Concatenation | Truth
-Compare: TypeAlias = Callable[[str, Any, Any], Truth]
+type Compare = Callable[[str, Any, Any], Truth]
 
 _NATIVE: Final = {"%": "*", "_": "?", "*": r"\*", "?": r"\?", "\\": r"\\"}
 _CONCATENATION: Final = "+ can join one property with strings, for = or <> with a string"

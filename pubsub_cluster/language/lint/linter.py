@@ -65,7 +65,7 @@ CLEAN_MAX, CLEAN_FORMS_MAX = 16_384, 1_024
 CLEAN_SIZE_BYTES_MAX = 1_024
 OUTLINES_MAX = 256
 
-_Subject: TypeAlias = str | bytes | int | None
+type _Subject = str | bytes | int | None
 """What predicates must share to contradict each other: a range's attribute, or a phrase.
 
 Any other predicate has its own number. None stands for one that is suspect, or not checked yet.

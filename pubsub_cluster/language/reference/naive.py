@@ -45,7 +45,7 @@ from pubsub_cluster.language.values import Value, fold
 
 Values: TypeAlias = Mapping[str, tuple[Value, ...]]
 Test: TypeAlias = Callable[[Values], bool]
-ValueTest: TypeAlias = Callable[[Any], bool]
+type ValueTest = Callable[[Any], bool]
 
 _MATCHED = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK, *WORD_OPERATORS})
 

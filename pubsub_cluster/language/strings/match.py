@@ -11,7 +11,7 @@ import ipaddress
 import re
 from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import re2
 
@@ -37,7 +37,7 @@ from pubsub_cluster.language.strings.word_patterns import (
 )
 from pubsub_cluster.language.values import fold
 
-TextTest: TypeAlias = Callable[[str], bool]
+type TextTest = Callable[[str], bool]
 
 _ESCAPE = re.compile(r"\\(?:x\{0*([0-9A-Fa-f]{3,})\}|.)", re.DOTALL)
 _CLASS = re.compile(

@@ -60,7 +60,7 @@ from pubsub_cluster.language.syntax.written import confirm
 from pubsub_cluster.language.timestamps import base_time, iso_text
 from pubsub_cluster.language.values import base_value, python_scalar
 
-ConstantLike: TypeAlias = Constant | date | time | timedelta | Decimal | UUID | Enum
+type ConstantLike = Constant | date | time | timedelta | Decimal | UUID | Enum
 _Pending: TypeAlias = "Expression | dict[str, Any] | tuple[type[And | Or], _Pending, _Pending]"
 """A tree, a JSON form that is known to be valid, or a connective with two of these."""
 _PLAIN = frozenset({str, int, float, bool})

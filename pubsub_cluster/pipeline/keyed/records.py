@@ -5,7 +5,7 @@ it has a *note* for each open alarm, with what its `cleared` needs once the rule
 """
 
 from collections import defaultdict
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
@@ -30,7 +30,7 @@ A record with the name `NEWEST` has a key's newest value of `order_by` instead: 
 in `told`, and the checksum of the attribute's name.
 """
 NEWEST = 0
-Records: TypeAlias = npt.NDArray[Any]
+type Records = npt.NDArray[Any]
 
 
 def buckets_of(keys: U8) -> I8:

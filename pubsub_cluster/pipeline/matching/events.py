@@ -8,7 +8,7 @@ import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from types import MappingProxyType
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -47,7 +47,7 @@ class Events(NamedTuple):
     entries: pa.Array | None = None
 
 
-BatchReader: TypeAlias = Callable[[Iterable[pa.RecordBatch], Rejects], Iterator[Events]]
+type BatchReader = Callable[[Iterable[pa.RecordBatch], Rejects], Iterator[Events]]
 """Turns a task's input into events, and reports what it cannot read."""
 
 

@@ -52,7 +52,7 @@ NO_ID = "the event has no id"
 Send: TypeAlias = Callable[[Events], None]
 Forward: TypeAlias = Callable[[Rejects], contextlib.AbstractContextManager[Send]]
 """Is called once in each task, and yields the function that takes the events that matched."""
-Describe: TypeAlias = Callable[[Events, BatchMatches, Mask], pa.RecordBatch]
+type Describe = Callable[[Events, BatchMatches, Mask], pa.RecordBatch]
 """Makes the rows of a keyed job from `current_events`."""
 
 

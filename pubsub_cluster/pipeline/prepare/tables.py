@@ -13,7 +13,6 @@ positions (`pipeline.io.positions`). Undeclared attributes are dropped.
 from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
 from operator import or_
-from typing import TypeAlias
 
 from pyspark.errors import AnalysisException
 from pyspark.sql import Column, DataFrame, SparkSession
@@ -47,7 +46,7 @@ VALUE_SHOWN_MAX = 1_024
 OTHER_FIELDS = "the record's fields do not match the header"
 REJECTS = "file string, row long, column string, reason string, value string"
 
-Transform: TypeAlias = Callable[[DataFrame], DataFrame]
+type Transform = Callable[[DataFrame], DataFrame]
 
 
 def map_columns(mapping: Mapping[str, str]) -> Transform:

@@ -6,14 +6,12 @@ The standard library finds where each value ends. Values stay as written, so num
 import json
 import re
 from collections.abc import Callable, Generator, Iterator, Sequence
-from typing import TypeVar
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.protocol.credential_text import excerpt
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, too_long
 
-_T = TypeVar("_T")
-_Step = Generator[None, None, _T]
+type _Step[T] = Generator[None, None, T]
 _TOKEN = re.compile(r"[^ \t\r\n\ufeff]")
 _EMPTY_ARRAYS = re.compile(r"(?:\[[ \t\r\n\ufeff]*+\][ \t\r\n\ufeff]*+){1,1000}")
 _NUMBER_TAIL = re.compile(r"[-+.eE]*\Z")

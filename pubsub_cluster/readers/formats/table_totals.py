@@ -18,7 +18,7 @@ from pubsub_cluster.readers.numerals import marks_of, parse_number, split_amount
 from pubsub_cluster.readers.source import Source
 
 NumberedRows: TypeAlias = list[tuple[int, list[str]]]
-_Sums: TypeAlias = list[float]
+type _Sums = list[float]
 """The sum of each column, and then the number of rows."""
 
 _LABEL_COLUMNS, _COLUMNS_MAX, _GROUPS_MAX, _SAMPLE_CELLS = 4, 100, 30, 20

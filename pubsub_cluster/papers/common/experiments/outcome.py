@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, TypeAlias
 
-Scale: TypeAlias = Literal["small", "paper"]
+type Scale = Literal["small", "paper"]
 SCALES: tuple[Scale, ...] = ("small", "paper")
 Note: TypeAlias = Callable[[str], None]
 Lines: TypeAlias = list[dict[str, Any]]

@@ -11,7 +11,7 @@ import enum
 import itertools
 import math
 from collections.abc import Callable, Iterable, Mapping
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -95,7 +95,7 @@ class Core(Protocol):
         """Bytes of all arrays that matching reads."""
 
 
-Triple: TypeAlias = tuple[int, int, float]
+type Triple = tuple[int, int, float]
 """Dimension, comparison, constant."""
 _COMPARISON_OF = {
     "<": Comparison.LT,
@@ -105,7 +105,7 @@ _COMPARISON_OF = {
     ">=": Comparison.GE,
     ">": Comparison.GT,
 }
-Refuses: TypeAlias = Callable[[Conjunctions], str | None]
+type Refuses = Callable[[Conjunctions], str | None]
 _WHY_KIND = {
     PredicateKind.EXISTS: "an existence test is not a comparison with a constant",
     PredicateKind.TEXT: "a string pattern is not a comparison with a constant",

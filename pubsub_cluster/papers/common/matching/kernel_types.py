@@ -11,17 +11,17 @@ from pubsub_cluster.base.arrays import F8, I2, I4, I8, U8
 
 Numeric: TypeAlias = npt.NDArray[Any]
 """An array of any numeric type; the kernel is compiled once per type."""
-RangeArrays: TypeAlias = tuple[I8, Numeric, Numeric, Numeric]
+type RangeArrays = tuple[I8, Numeric, Numeric, Numeric]
 """Offsets, attributes, lower and upper bounds; see `htree.range_kernels`."""
 ListArrays: TypeAlias = tuple[I4, I4, I8]
 """Heads, pool and allocator state; see `list_kernels`."""
-PredicateArrays: TypeAlias = tuple[I8, F8, I4, I8]
+type PredicateArrays = tuple[I8, F8, I4, I8]
 """Slots, constants, ids and high-water mark; see `predicate_kernels`."""
 SequenceArrays: TypeAlias = tuple[I4, I8, U8, I8]
 """Slots, key offsets, key words and key count; see `sequence_kernels`."""
-EqualityArrays: TypeAlias = tuple[SequenceArrays, SequenceArrays, ListArrays]
+type EqualityArrays = tuple[SequenceArrays, SequenceArrays, ListArrays]
 """Schemas, keys and members; see `lesub.equality_clusters`."""
-BucketIndex: TypeAlias = tuple[I2, F8, F8, I8, int, int]
+type BucketIndex = tuple[I2, F8, F8, I8, int, int]
 """The fields of `htree.plan.Index`; see `htree.h_tree_kernels`."""
-ForestArrays: TypeAlias = tuple[F8, I4, I4, I4, I4, tuple[I4, I4], I8]
+type ForestArrays = tuple[F8, I4, I4, I4, I4, tuple[I4, I4], I8]
 """Keys, links, heads, marks, own, seen and sizes; see `lesub.hanson_kernels`."""

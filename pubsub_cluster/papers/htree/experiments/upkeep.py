@@ -7,7 +7,7 @@ index maintenance.
 import itertools
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -58,7 +58,7 @@ NAMES = ("Simple", "Tama", "H-Tree")
 INSERTION, TYPICAL, CELLS_TIME = "us per insertion", "typical us per insertion", "us to compute cells"
 ENTRIES, REPEATS = "index entries per subscription", "repeats skipped per event"
 DOMAIN = (0.0, float(RESOLUTION))
-Core: TypeAlias = SimpleCore | TamaCore | HTreeCore
+type Core = SimpleCore | TamaCore | HTreeCore
 
 
 def doubles(ranges: Ranges) -> Ranges:

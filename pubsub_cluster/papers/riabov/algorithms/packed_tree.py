@@ -9,7 +9,7 @@ trees and O(log n) repackings per box. Deletion empties a box in place, and a ha
 """
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -52,7 +52,7 @@ class Tree(NamedTuple):
         return sum(int(array.nbytes) for array in self[:7])
 
 
-Packer: TypeAlias = Callable[[Any, Any], Tree]
+type Packer = Callable[[Any, Any], Tree]
 """``pack(lo, hi)``, T[dimensions, boxes] each, at least one box."""
 
 
