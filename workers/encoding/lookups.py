@@ -191,8 +191,9 @@ def _number_methods(spaces: CodeSpaces, is_ordered: npt.NDArray[np.bool_]) -> tu
         elif not is_ordered[attribute] and stop - start >= HASH_COUNT_MIN:
             method[attribute] = kernels.HASH
             size[attribute] = int(_slot_count(np.array([stop - start]))[0])
-        elif stop - start >= GUIDED_COUNT_MIN and (scale := _bucket_scale(_values(spaces, attribute))):
-            method[attribute], size[attribute] = kernels.GUIDED, stop - start + 1
+        elif stop - start >= GUIDED_COUNT_MIN and (scale := _mark_scale(_values(spaces, attribute))):
+            method[attribute], count = kernels.GUIDED, stop - start
+            size[attribute] = (count >> kernels.BUCKET_SHIFT) + 1 + count + kernels.MARKS_COUNTED + 1
             low[attribute] = np.float64(scale).view(np.int64)
     return method, low, size
 
@@ -202,11 +203,11 @@ def _values(spaces: CodeSpaces, attribute: int) -> F8:
     return spaces.number_whole[own] + spaces.number_part[own]
 
 
-def _bucket_scale(values: F8) -> float:
-    """Return the buckets per unit that give about one constant to each; 0 if doubles cannot express that."""
+def _mark_scale(values: F8) -> float:
+    """Return the marks per unit with which the constants span them all; 0 if doubles cannot express that."""
     outliers = len(values) >> kernels.OUTLIER_SHIFT
     spread = values.item(-1 - outliers) - values.item(outliers)
-    return len(values) / spread if 1e-290 < spread < math.inf else 0.0
+    return kernels.MARK_MAX / spread if 1e-290 < spread < math.inf else 0.0
 
 
 def _direct_places(smallest: int, largest: int, byte_places_left: int) -> tuple[int, int, int]:
@@ -235,10 +236,17 @@ def _number_places(spaces: CodeSpaces, method: I8, low: I8, table: I8) -> I4:
         label[start:end] = FIRST_NUMBER_LABEL + 2 * np.cumsum(is_constant) - is_constant
     for attribute in np.flatnonzero(method == kernels.GUIDED).tolist():
         values = _values(spaces, attribute)
-        with np.errstate(over="ignore"):  # as in `kernels.bucket_of`
-            buckets = (values - values[len(values) >> kernels.OUTLIER_SHIFT]) * _bucket_scale(values)
-        sizes = np.bincount(buckets.clip(0, len(values) - 1).astype(np.int64), minlength=len(values))
-        label[table[attribute] : table[attribute + 1]] = spaces.number_start[attribute] + _starts(sizes)
+        with np.errstate(over="ignore"):  # as in `kernels.mark_of`
+            scaled = (values - values[len(values) >> kernels.OUTLIER_SHIFT]) * _mark_scale(values)
+        marks, bucket_count = (
+            scaled.clip(0, kernels.MARK_MAX).astype(np.int64),
+            len(values) >> kernels.BUCKET_SHIFT,
+        )
+        sizes = np.bincount(marks * bucket_count >> kernels.MARK_BITS, minlength=bucket_count)
+        padding = np.full(kernels.MARKS_COUNTED + 1, kernels.MARK_MAX + 1)
+        label[table[attribute] : table[attribute + 1]] = np.concatenate(
+            (spaces.number_start[attribute] + _starts(sizes), marks, padding)
+        )
     return label
 
 

@@ -423,7 +423,7 @@ def _array_buffers(
     if kind == "b":
         return "bool", [_bytes_of(array.astype(np.uint8))]
     if kind == "f":
-        return "float64", [_bytes_of(array.astype("<f8"))]
+        return "float64", [_bytes_of(array.astype("<f8", copy=False))]
     if kind == "u" and array.dtype.itemsize == 8:  # in either order of bytes
         wide = array > np.uint64(2**63 - 1)
         if (wide if valid is None else wide & valid).any():

@@ -157,6 +157,15 @@ def test_buckets_find_the_labels_of_a_binary_search(scale: float, is_skewed: boo
     out = outputs(len(keys))
     encode.encode_numbers(frozen(np.zeros(len(keys), np.int32)), (whole, part), lookup.numbers, 1, 0, out)
     assert out[1][: len(keys)].tolist() == [number_label(spaces, 1, key) for key in keys]
+    # A column has its own kernel, which trusts the marks unless they tie or a bucket is crowded.
+    values = np.array([*constants, *near, *(scale * random.uniform(-2, 2, 500)), -0.0], np.float64)
+    data = frozen(np.append(values, 0.0).view(np.uint8))
+    column = frozen(np.array([[columns.DOUBLES, 1, -1, 0, -1, 8, -1, PLAIN]]))
+    out = outputs(len(values))
+    columns.encode_columns(data, column, (0, len(values)), False, lookup, np.zeros(0, np.int64), out)
+    assert out[1][: len(values)].tolist() == [
+        number_label(spaces, 1, number_key(one)) for one in values.tolist()
+    ]
 
 
 def test_direct_table_covers_the_byte_range_when_close_to_it() -> None:

@@ -8,17 +8,21 @@ Integers of every width are read as eight bytes and shifted, so the payload need
 """
 
 from pubsub_cluster.base.arrays import I4, I8, U1
-from pubsub_cluster.shm.index.code_space import FALSE_LABEL, MISSING_LABEL
+from pubsub_cluster.shm.index.code_space import FALSE_LABEL, FIRST_NUMBER_LABEL, MISSING_LABEL
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.encoding.lookup import (
+    BUCKET_SHIFT,
     DIRECT,
     GUIDED,
     INT8_MAX,
     INT8_MIN,
+    MARKS_COUNTED,
     Lookup,
     NumberLookup,
     bucket_of,
+    mark_of,
     number_label,
+    scale_of,
     text_label,
 )
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_NUMBER, KIND_TEXT, key_of_double
@@ -33,8 +37,6 @@ COLUMN_TYPE, COLUMN_ATTRIBUTE, COLUMN_VALID, COLUMN_VALUES, COLUMN_OFFSETS, COLU
 COLUMN_UNLESS, COLUMN_READING, COLUMN_WIDTH = 6, 7, 8
 NO_BUFFER = -1
 BLOCK_EVENTS = LINE_BYTES = 64
-CACHED_CONSTANTS_MAX = 1 << 14
-"""With more number constants than this, a lookup would wait for memory unless it is prefetched."""
 _BYTES = 8
 
 
@@ -57,20 +59,44 @@ def prefetch_block(data: U1, columns: I8, first: int) -> None:
 
 
 @leaf
-def prefetch_buckets(
-    data: U1, at: int, attribute: int, numbers: NumberLookup, to: tuple[int, int, int], scratch: I4
+def guided_labels(
+    data: U1, at: int, attribute: int, numbers: NumberLookup, to: tuple[int, int, int], label: I4
 ) -> None:
-    """Prefetch the buckets of the doubles from `at` on, and then their constants; `to` as below."""
+    """Find the labels of the doubles from `at` on; `to` as below.
+
+    Each pass prefetches what the next one reads, since a lookup would otherwise wait for memory at each step.
+    """
+    scale, slots, table = scale_of(numbers, attribute), numbers.number_slot, numbers.number_table[attribute]
+    first = numbers.number_first[attribute]
+    count = numbers.number_first[attribute + 1] - first
+    marks = table + (count >> BUCKET_SHIFT) + 1 - first  # plus a constant's number
+    source, has_ties = at, False
     for place in range(to[0], to[1], to[2]):
-        value = double_of(load_word(data, at))
-        bucket = bucket_of(numbers, attribute, value if value == value else 0.0)
-        scratch[Index(place)] = bucket
-        prefetch(numbers.number_slot, bucket)
+        whole, part = key_of_double(double_of(load_word(data, source)))
+        mark = mark_of(scale, whole, part)
+        label[Index(place)] = mark
+        prefetch(slots, table + bucket_of(mark, count))
+        source += _BYTES
+    for place in range(to[0], to[1], to[2]):
+        near = marks + slots[Index(table + bucket_of(label[Index(place)], count))]
+        prefetch(slots, near)
+        prefetch(slots, near + MARKS_COUNTED)
+    for place in range(to[0], to[1], to[2]):
+        mark = int64(label[Index(place)])
+        constant = int64(slots[Index(table + bucket_of(mark, count))])
+        near = marks + constant
+        for step in range(MARKS_COUNTED):  # a search would have branches that cannot be predicted
+            constant += int64(slots[Index(near + step)] < mark)
+        label[Index(place)] = FIRST_NUMBER_LABEL + 2 * (constant - first)
+        if slots[Index(marks + constant)] <= mark:
+            label[Index(place)], has_ties = MISSING_LABEL, True
+            prefetch(numbers.number_whole, constant)
+            prefetch(numbers.number_part, constant)
+    for place in range(to[0], to[1] if has_ties else 0, to[2]):
+        if label[Index(place)] == MISSING_LABEL:
+            whole, part = key_of_double(double_of(load_word(data, at)))
+            label[Index(place)] = number_label(numbers, attribute, whole, part)
         at += _BYTES
-    for place in range(to[0], to[1], to[2]):
-        constant = numbers.number_slot[Index(scratch[Index(place)])]
-        prefetch(numbers.number_whole, constant)
-        prefetch(numbers.number_part, constant)
 
 
 @leaf
@@ -189,7 +215,6 @@ def encode_columns(
     to = int64(0)
     begin, until = span
     _, out_label = out
-    is_large = len(lookup.numbers.number_whole) > CACHED_CONSTANTS_MAX
     for first in range(begin, until, BLOCK_EVENTS):
         stop = min(first + BLOCK_EVENTS, until)
         end = to + (stop - first) * width
@@ -199,16 +224,16 @@ def encode_columns(
             valid, values = columns[at, COLUMN_VALID], columns[at, COLUMN_VALUES]
             item = columns[at, COLUMN_ITEM]
             unless, reading = columns[at, COLUMN_UNLESS], columns[at, COLUMN_READING]
-            is_whole = kind == INTEGERS and valid == NO_BUFFER and reading == PLAIN
-            if is_whole and lookup.numbers.number_method[attribute] == DIRECT:
-                start = values + item * first, item
-                direct_labels(data, start, attribute, lookup.numbers, (to + at, end, width), out_label)
+            is_plain, method = (
+                valid == NO_BUFFER and reading == PLAIN,
+                lookup.numbers.number_method[attribute],
+            )
+            start, places = values + item * first, (to + at, end, width)
+            if is_plain and kind == INTEGERS and method == DIRECT:
+                direct_labels(data, (start, item), attribute, lookup.numbers, places, out_label)
+            elif is_plain and kind == DOUBLES and method == GUIDED:
+                guided_labels(data, start, attribute, lookup.numbers, places, out_label)
             else:
-                if kind == DOUBLES and is_large and lookup.numbers.number_method[attribute] == GUIDED:
-                    places = to + at, end, width
-                    prefetch_buckets(
-                        data, values + item * first, attribute, lookup.numbers, places, out_label
-                    )
                 column = kind, attribute, valid, values, columns[at, COLUMN_OFFSETS], item, unless, reading
                 column_labels(data, column, (first, stop), lookup, (to + at, width), out_label)
         to = drop_gaps(first - begin, stop - begin, columns, to, entry_start, out) if has_gaps else end

@@ -1,7 +1,9 @@
 """Looks up a value's label (`shm.index.code_space`) by one of four methods.
 
 - SEARCH: binary search among the attribute's constants. Always applicable.
-- GUIDED: the same among the few constants of one bucket, for many constants. Buckets are equally wide.
+- GUIDED: the same among the few constants of one bucket, for many constants. Buckets are equally wide. Each
+  constant also has a *mark*, its rounded place on their scale. Marks take a quarter of the memory of
+  constants, so more of them stay cached, and they settle the label of any value whose mark is not among them.
 - DIRECT: a table indexed by value, for dense integer constants.
 - HASH: a hash table, for attributes without range predicates. All other values get the first gap label.
 
@@ -30,6 +32,10 @@ from pubsub_cluster.workers.kernels.text import (
 SEARCH, DIRECT, HASH, GUIDED = range(4)
 OUTLIER_SHIFT = 6
 """Buckets leave out a 64th of the constants at each end, so that a far one does not make them wide."""
+BUCKET_SHIFT, MARKS_COUNTED = 1, 8
+"""A bucket has two constants on average, and seldom more than are counted at once."""
+MARK_BITS = 30
+MARK_MAX = (1 << MARK_BITS) - 1
 PREFIX_BYTES = 8
 NO_CONSTANT = -1
 INT8_MIN, INT8_MAX = -128, 127
@@ -46,10 +52,10 @@ class NumberLookup(NamedTuple):
     number_first: I8  # [A+1], the constants of an attribute
     number_whole: I8
     number_part: F8
-    number_low: I8  # [A], DIRECT: the integer of the first place; GUIDED: the bits of buckets per unit
+    number_low: I8  # [A], DIRECT: the integer of the first place; GUIDED: the bits of marks per unit
     number_table: I8  # [A+1], the part of `direct_label` or `number_slot`
     direct_label: I4
-    number_slot: I4  # HASH: constants; GUIDED: the first constant of each bucket, and the end
+    number_slot: I4  # HASH: constants; GUIDED: each bucket's first constant, the end, marks, padding
     seed: Word
 
 
@@ -142,22 +148,32 @@ def number_label(numbers: NumberLookup, attribute: int, whole: int, part: float)
 
 
 @leaf
-def bucket_of(numbers: NumberLookup, attribute: int, value: float) -> int:
-    """Return the place in `number_slot` of a value's bucket. Rounding is harmless: it keeps the order."""
-    first, table = numbers.number_first[attribute], numbers.number_table[attribute]
+def scale_of(numbers: NumberLookup, attribute: int) -> tuple[float, float]:
+    """Return the value at which a GUIDED attribute's marks begin, and the marks per unit."""
+    first = numbers.number_first[attribute]
     at = Index(first + ((numbers.number_first[attribute + 1] - first) >> OUTLIER_SHIFT))
     origin = float64(numbers.number_whole[at]) + numbers.number_part[at]
-    bucket = (value - origin) * double_of(uint64(numbers.number_low[attribute]))
-    return int64(
-        table + int64(min(max(bucket, 0.0), float64(numbers.number_table[attribute + 1] - table - 2)))
-    )
+    return origin, double_of(uint64(numbers.number_low[attribute]))
+
+
+@leaf
+def mark_of(scale: tuple[float, float], whole: int, part: float) -> int:
+    """Return the mark of a number key. Rounding is harmless: it keeps the order."""
+    return int64(min(max((float64(whole) + part - scale[0]) * scale[1], 0.0), float64(MARK_MAX)))
+
+
+@leaf
+def bucket_of(mark: int, constant_count: int) -> int:
+    """Return a mark's bucket, counted from its attribute's first."""
+    return int64(mark * (constant_count >> BUCKET_SHIFT) >> MARK_BITS)
 
 
 @leaf
 def _first_not_below(numbers: NumberLookup, attribute: int, whole: int, part: float) -> int:
     lo, hi = int64(numbers.number_first[attribute]), int64(numbers.number_first[attribute + 1])
     if numbers.number_method[attribute] == GUIDED:
-        bucket = bucket_of(numbers, attribute, float64(whole) + part)
+        mark = mark_of(scale_of(numbers, attribute), whole, part)
+        bucket = numbers.number_table[attribute] + bucket_of(mark, hi - lo)
         lo, hi = int64(numbers.number_slot[Index(bucket)]), int64(numbers.number_slot[Index(bucket + 1)])
     while lo < hi:
         mid = (lo + hi) >> 1
