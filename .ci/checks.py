@@ -23,6 +23,7 @@ ROOT = Path(__file__).absolute().parents[1]
 LOGS, PASSED = ROOT / "build" / "checks", ROOT / ".ci" / "passed.json"
 VENV = ROOT / ".venv"
 PACKAGE = "pubsub_cluster cli coordinator shm tuner workers clients deploy pyproject.toml constraints.txt"
+TIERS = "merge", "release"
 CHECKS_AT_ONCE = 2
 LACKS_TOOLS = 77
 LACKS_DATA = "needs the external test data"
@@ -128,7 +129,9 @@ def merge(checks: list[Check], needs_tools: bool) -> str | None:
                 return f"== {check.name} FAILED after {seconds:.0f} s"
             else:
                 print(f"== {check.name}: {seconds:.0f} s", flush=True)
-    print(f"{''.join(not_run)}{len(checks) - len(not_run)} checks passed in {time.monotonic() - start_s:.0f} s")
+    print(
+        f"{''.join(not_run)}{len(checks) - len(not_run)} checks passed in {time.monotonic() - start_s:.0f} s"
+    )
     return None
 
 
@@ -173,10 +176,11 @@ def git(*arguments: str) -> str:
 
 def listing() -> str:
     """Return a line for each check, with its tiers."""
-    return "\n".join(
-        f"{one.name:20} {'merge' * (one.merge is not None):6}{'release' * (one.release is not None):8} {one.about}"
-        for one in CHECKS.values()
-    )
+    lines = []
+    for one in CHECKS.values():
+        tiers = ", ".join(tier for tier in TIERS if getattr(one, tier) is not None)
+        lines.append(f"{one.name:20} {tiers:15} {one.about}")
+    return "\n".join(lines)
 
 
 def main() -> str | int | None:
@@ -185,7 +189,7 @@ def main() -> str | int | None:
         ".ci/run", description=__doc__, epilog=listing(), formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("names", nargs="*", choices=CHECKS, metavar="CHECK")
-    parser.add_argument("--tier", choices=("merge", "release"), help="run the checks as this tier does")
+    parser.add_argument("--tier", choices=TIERS, help="run the checks as this tier does")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("Stopped."))
     checks = [CHECKS[name] for name in options.names]

@@ -85,7 +85,9 @@ def run(checkout, *arguments):
 
 def commands():
     """Yield the words of each call of pytest in the three tiers."""
-    scripts = [(one["run"], one[tier]) for one in CHECKS.values() for tier in ("merge", "release") if tier in one]
+    scripts = [
+        (one["run"], one[tier]) for one in CHECKS.values() for tier in ("merge", "release") if tier in one
+    ]
     scripts.append(((ROOT / "Makefile").read_text().replace("$(PYTEST_FLAGS)", ""), {}))
     for script, variables in scripts:
         for arguments in re.findall(r"(?:\$PYTEST|-m pytest) (.*)", script.replace("\\\n", "")):

@@ -17,5 +17,6 @@ To add a kernel:
    raise `KERNEL_COUNT` in `workers.cold_start`. If workers do not use it, call it from `workers.precompile`.
 
 The compiler and the cache extend internal classes of Numba, so ``pyproject.toml`` admits only one minor
-release. To adopt a newer one, change that range and `base.extras`, and run ``make constraints kernels-checked``.
+release. To adopt a newer one, change that range and `base.extras`, and run
+``make constraints kernels-checked``.
 """

@@ -14,6 +14,7 @@ from pubsub_cluster.workers.encoding import lookups
 from pubsub_cluster.workers.encoding.lookups import build_lookup, choices_of
 from pubsub_cluster.workers.kernels.encoding import columns, encode
 from pubsub_cluster.workers.kernels.encoding import lookup as lookup_kernels
+from pubsub_cluster.workers.kernels.parsing.readings import PLAIN
 from tests.support.scale import scaled
 from tests.support.strategies import FLOATS, INTEGERS, TEXTS
 from tests.workers.kernels import reference_encode as reference
