@@ -22,6 +22,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U8, expand_slices
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 
+_EXACT_MAX = 1 << 53
 MISSING_LABEL = 0
 FALSE_LABEL = 1
 TRUE_LABEL = 2
@@ -274,7 +275,11 @@ def _collect_points(p: PredicateColumns) -> _Points:
 
 def _rank_numbers(attribute: I8, whole: I8, part: F8, attribute_count: int) -> tuple[I4, I8, F8, I8]:
     """Sort distinct keys per attribute; return starts, keys and each point's rank within its attribute."""
-    order = np.lexsort((part, whole, attribute))
+    if whole.min(initial=0) > -_EXACT_MAX and whole.max(initial=0) < _EXACT_MAX:
+        order = np.argsort(whole + part)  # each key is a double then, and one key sorts much faster than two
+    else:
+        order = np.lexsort((part, whole))
+    order = order[np.argsort(attribute[order].astype(np.min_scalar_type(attribute_count)), kind="stable")]
     a, w, f = attribute[order], whole[order], part[order]
     new = np.ones(len(order), bool)
     new[1:] = (a[1:] != a[:-1]) | (w[1:] != w[:-1]) | (f[1:] != f[:-1])

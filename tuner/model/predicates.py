@@ -146,7 +146,7 @@ def number_predicates(
     uses = np.concatenate((use_count, np.zeros(len(extra), np.int64)))
     is_flagged = choose_flagged(test, tests, ~is_point & (attribute >= 0), uses, clause_count, spaces, label)
     sort = np.where(is_point, 0, np.where(attribute < 0, 1, np.where(is_flagged, 2, 3)))
-    order = np.lexsort((hi, lo, attribute, sort))
+    order = np.lexsort(((lo << 32) + hi, (sort << 32) + attribute))
     number = np.empty(len(order), np.int32)
     number[order] = np.arange(len(order), dtype=np.int32)
     test = np.ascontiguousarray(test[order])

@@ -1,6 +1,7 @@
 """Models a configuration's tables on a sample of clauses, for the greedy algorithm (RR-4089, 3.2.1)."""
 
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -54,6 +55,8 @@ class ClauseSample(NamedTuple):
     slot_share : float64[P]
     shapes : float
         Clusters that the clauses of one access fall into, as if evenly spread.
+    value_counts : list of float
+        The values that an event has of each attribute on average, if it has any.
     """
 
     problem: Problem
@@ -66,6 +69,7 @@ class ClauseSample(NamedTuple):
     weight: F8
     slot_share: F8
     shapes: float
+    value_counts: list[float]
 
     def rows(self, schema: TableSchema) -> list[int] | None:
         """Return the rows of a schema; None when no clause of the sample has one of its ways."""
@@ -110,7 +114,15 @@ def sample_clauses(
     distinct = np.array([_distinct(problem, ways, block, weight, at) for at in enumerate(rows)])
     row_of = {way: row for row, way in enumerate(rows)}
     radix = _radices(problem, slices)[rows]
-    return ClauseSample(problem, ways, slices, block, row_of, distinct, radix, weight, slot_share, shapes)
+    value_counts = [
+        float(problem.label_probability[first:stop].sum()) / max(float(present), 1e-9)
+        for (first, stop), present in zip(
+            pairwise(problem.label_start.tolist()), problem.present, strict=True
+        )
+    ]
+    return ClauseSample(
+        problem, ways, slices, block, row_of, distinct, radix, weight, slot_share, shapes, value_counts
+    )
 
 
 def _inclusion(cost: F8, wanted: int) -> F8:
@@ -175,12 +187,8 @@ def model_table(sampled: ClauseSample, schema: TableSchema, fit: Fit, constants:
         together = (hits + PRIOR_EVENTS * independent) / (len(events) + PRIOR_EVENTS)
     probes = 1.0
     for attribute, cell in zip(*schema, strict=True):
-        first, stop = problem.label_start[attribute : attribute + 2].tolist()
-        values = float(problem.label_probability[first:stop].sum()) / max(
-            float(problem.present[attribute]), 1e-9
-        )
         slice_count = len(sampled.slices[attribute]) if cell else 0
-        probes *= max(values, 1.0) * (2.0 - 2.0 / slice_count if cell else 1.0)
+        probes *= max(sampled.value_counts[attribute], 1.0) * (2.0 - 2.0 / slice_count if cell else 1.0)
     overhead = constants.table_ns * float(present.min())
     overhead += together * probes * constants.probe_of(len(attributes), sum(schema.cells))
     rows = sampled.rows(schema) or []

@@ -33,7 +33,9 @@ def frozen_configuration(frozen: Iterable[FrozenTable], work: BuildInput) -> Con
         for attribute, count in parts:
             if count and not first[attribute]:
                 begin, stop = work.spaces.label_start[attribute : attribute + 2].tolist()
-                first[attribute] = tuple(equal_slices(work.statistics.label[begin:stop], count).tolist())
+                first[attribute] = tuple(
+                    equal_slices(work.statistics.label[begin:stop].cumsum(), count).tolist()
+                )
         if all(not count or len(first[attribute]) > 1 for attribute, count in parts):
             attributes = tuple(attribute for attribute, _ in parts)
             schemas.add(TableSchema(attributes, tuple(BY_CELL if count else BY_LABEL for _, count in parts)))

@@ -288,22 +288,27 @@ class Search(Selection[TableSchema, ChosenTable]):
         rows = np.flatnonzero(pays > constants.table_ns)
         if not len(rows):
             return
-        with_row = self._block.nu[rows][:, column]
+        with_row = self._block.nu[rows].take(column, axis=1)
+        has_row = with_row > 0.0
         label_count = sum(1 for way in ways if not way & 1)
         known = [self._sampled.row_of[way] for way in ways]
         key_count = float(np.prod(self._sampled.distinct[known])) * self._sampled.distinct[rows]
         radix = float(np.prod(self._sampled.radix[known])) * self._sampled.radix[rows]
         clusters = np.maximum(key_count, 1.0) * self._sampled.shapes
-        load = np.maximum((with_row > 0.0) @ weight / clusters, 1e-9)
+        load = np.maximum(has_row.astype(np.float32) @ weight.astype(np.float32) / clusters, 1e-9)
         levels, level = np.unique(np.rint(np.log2(load)), return_inverse=True)
         entry_ns = np.array(
             [checking_of(self._block, column, label_count, 2.0**one, constants) for one in levels.tolist()]
         )
-        gain = np.where(with_row > 0.0, cost - with_row * nu * entry_ns[level.reshape(-1)], 0.0)
-        moves = gain > 0.0
-        gained, entries = np.where(moves, gain, 0.0) @ weight, moves @ weight
-        before = self._words[column]
-        words = moves @ (weight * (self._block.word_count[column] - label_count + 1.0 - before)) - entries
+        # These matrices are large and only order the queue, so they are single floats and change in place.
+        gain = (entry_ns * nu).astype(np.float32)[level.reshape(-1)]
+        gain *= with_row
+        np.subtract(cost.astype(np.float32), gain, out=gain)
+        moves = ((gain > 0.0) & has_row).astype(np.float32)
+        gain *= moves
+        added_words = self._block.word_count[column] - label_count - self._words[column]
+        gained = gain @ weight.astype(np.float32)
+        entries, words = (moves @ one.astype(np.float32) for one in (weight, weight * added_words))
         is_cell = np.array([self._way_of[row] & 1 for row in rows.tolist()], bool)
         words += np.where(is_cell, entries, 0.0)
         for at, row in enumerate(rows.tolist()):
