@@ -64,7 +64,7 @@ class _Reading:
         if isinstance(value, types.Type | ir.Type):
             return "type", str(value)
         if isinstance(value, CodeType):
-            constants = value.co_consts
+            constants = _constants_of(value)
             if constants and isinstance(constants[0], str) and constants[0] == self._function.__doc__:
                 constants = (None, *constants[1:])
             variables = value.co_varnames, value.co_freevars, value.co_argcount, value.co_kwonlyargcount
@@ -111,9 +111,14 @@ class _Reading:
         return name, content, source_digest(Path(self._function.__code__.co_filename))
 
 
+def _constants_of(code: CodeType) -> tuple[Any, ...]:
+    """Return the constants without the annotations of inner functions, which are code too but never run."""
+    return tuple(None if getattr(one, "co_name", "") == "__annotate__" else one for one in code.co_consts)
+
+
 def _names_in(code: CodeType) -> Iterator[str]:
     """Yield the names of the globals and attributes that some code uses."""
     yield from code.co_names
-    for constant in code.co_consts:
+    for constant in _constants_of(code):
         if isinstance(constant, CodeType):
             yield from _names_in(constant)
