@@ -55,12 +55,13 @@ def test_a_claim_that_needs_a_correction_does_not_hold_as_stated():
     corrected = {
         row["claim"]: (row["verdict"], row["corrected"]) for row in read("claims") if row["correction"]
     }
-    assert set(corrected.values()) == {("fails", "holds"), ("not decided", "holds")}
+    assert set(corrected.values()) == {("fails", "holds")}
     assert corrected.keys() >= {
         "HTREE-07",
         "HTREE-38",
         "RIABOV-04",
         "RIABOV-23",
+        "RR-45",
         "TOPSS-07",
         "TOPSS-14",
         "TOPSS-18",

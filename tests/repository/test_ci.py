@@ -52,6 +52,7 @@ sys.exit(pytest.main(["--collect-only", "-qq"], [Plugin()]))
 STARTED_BY = {
     "compatibility/answer.py": "compatibility/compare_answers.py",
     "compatibility/record_release.py": "compatibility/test_releases.py",
+    "external/browser.py": "../Makefile",
     "external/macos/absent_names.py": "external/macos/run",
     "external/network/name_server.py": "external/network/test_connecting.py",
     "external/network/programs.py": "external/network/sites.py",
