@@ -3,6 +3,7 @@
 import dataclasses
 import weakref
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from itertools import compress
 from operator import gt
 from typing import Any, NamedTuple, Protocol, TypeGuard
@@ -21,6 +22,7 @@ from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any
+from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Answer
@@ -44,6 +46,8 @@ BULK_STEPS_S = 10 * STEPS_S  # a compaction has to gain on bulk changes
 ROOM_ROWS_FIRST = 1 << 13
 """The size of a new catalogue. Its pages count towards `ulimit -d` even while they are untouched."""
 ROOM_FACTOR = 8
+PREDICATE_BYTES, RULE_PREDICATES_MAX = 24, 32
+"""To estimate the predicates of new rules from their text; a long one usually has a list or a phrase."""
 
 
 class _Mark(NamedTuple):
@@ -142,6 +146,9 @@ class SubscriptionTable:
         self._compact_if_due(BULK_STEPS_S)
         if op is Op.SUBSCRIBE:  # growing now saves staging them twice
             self.reserve(min(self._row_count + len(items), self.live_max))
+            if self._may_lack_predicates(items):
+                with suppress(SegmentError):  # they may fit all the same
+                    self._grow()
         mark, needs_growth = self._mark(), False
         changes: list[Change] = []
         results: list[Answer | PubSubError] = []
@@ -337,6 +344,15 @@ class SubscriptionTable:
         except SegmentError as error:
             error.remedy = f"{error.remedy} An Engine with a smaller rows_max reserves less."
             raise
+
+    def _may_lack_predicates(self, items: Sequence[Any]) -> bool:
+        """Return whether the items, judged by their size, may fill a pool of predicates that can grow."""
+        catalogue = self.registry.catalogue
+        size_bytes = sum([len(item.expr) for item in items if type(item) is ChangeItem])
+        expected = min(size_bytes // PREDICATE_BYTES, RULE_PREDICATES_MAX * len(items))
+        if catalogue.counts().predicates + expected <= catalogue.capacity.predicates:
+            return False
+        return catalogue.capacity.predicates < capacity_for(rows_for(self.live_max)).predicates
 
     def _needs_growth(self, error: BaseException | None) -> bool:
         """Return whether a pool is full that has not reached its final size."""
