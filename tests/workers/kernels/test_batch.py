@@ -87,7 +87,7 @@ def json_payload(events: list[Any]) -> Payload:
 def test_rows_encode_as_their_decoded_values(case: Any) -> None:
     """JSON and dictionaries; the same for both encoders, bits included."""
     fast, exact, tests = compiled(Case(case.expressions, case.schema))
-    names = NameTable(case.schema, DEFAULT_LIMITS)
+    (names := NameTable(case.schema, DEFAULT_LIMITS)).want(exact.names)
     finite = [event for event in case.events if not {"NaN", "Infinity", "-Infinity"} & _words(event)]
     for payload in (json_payload(finite), payload_from_dicts(case.events)):
         raw = decode_payload(payload.header, payload.buffers, case.schema)
