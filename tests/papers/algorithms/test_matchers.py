@@ -23,8 +23,9 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
-from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from pubsub_cluster.papers.common.matching.interface import Matcher
 from pubsub_cluster.papers.engine_plugin import MatcherEngine
@@ -195,6 +196,12 @@ def run_all(names: list[str], trial: Trial) -> None:
     for name in names:
         note(name)
         trial.run(name)
+
+
+@pytest.mark.quick
+def test_a_matcher_with_limits_takes_rules_on_an_enumeration():
+    schema = Schema((Attribute("a", "enumerated", ("low", "high"), ordered=True),))
+    assert make_matcher("bit-matrix", schema).supports(parse_text("a = 'low'", schema)) is None
 
 
 @pytest.mark.quick

@@ -10,14 +10,13 @@ Contradictory conjunctions are dropped.
 import enum
 import itertools
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8
-from pubsub_cluster.language.compiler.denormalise import atom_of
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -149,10 +148,10 @@ class ConjunctionMatcher(RowMatcher):
         if reason is not None or self._refuses is None:
             return reason
         # Also each predicate alone: a conjunction that no single value satisfies may hold for a set.
-        atoms = map(atom_of, single_valued_form(expression, self._schema).predicates)
-        return self._refuses(columns_of({0: expression}, Dimensions(ABSENT), self._schema)) or self._refuses(
-            columns_of(dict(enumerate(atoms)), Dimensions(ABSENT), self._schema)
-        )
+        predicates, dimensions = single_valued_form(expression, self._schema).predicates, Dimensions(ABSENT)
+        whole = columns_of({0: expression}, dimensions, self._schema)
+        alone = [(at, one) for at, each in enumerate(predicates) for one in _alternatives(each, dimensions)]
+        return self._refuses(whole) or self._refuses(_columns(alone))
 
     def memory_bytes(self) -> int:
         """See `interface.Matcher`."""
@@ -175,15 +174,18 @@ class ConjunctionMatcher(RowMatcher):
 
 def columns_of(expressions: Mapping[int, Expression], dimensions: Dimensions, schema: Schema) -> Conjunctions:
     """Return supported subscriptions in columns; new dimensions and texts get numbers."""
-    owners: list[int] = []
-    sizes: list[int] = []
-    triples: list[Triple] = []
-    for handle, expression in expressions.items():
-        for conjunction in _conjunctions_of(expression, dimensions, schema):
-            owners.append(handle)
-            sizes.append(len(conjunction))
-            triples += conjunction
-    columns = list(zip(*triples, strict=True)) or [(), (), ()]
+    return _columns(
+        [
+            (handle, one)
+            for handle, each in expressions.items()
+            for one in _conjunctions_of(each, dimensions, schema)
+        ]
+    )
+
+
+def _columns(owned: Sequence[tuple[int, Sequence[Triple]]]) -> Conjunctions:
+    owners, sizes = [owner for owner, _ in owned], [len(one) for _, one in owned]
+    columns = list(zip(*(triple for _, one in owned for triple in one), strict=True)) or [(), (), ()]
     return Conjunctions(
         np.array(owners, np.int64),
         np.concatenate((np.zeros(1, np.int64), np.cumsum(np.array(sizes, np.int64)))),
