@@ -57,6 +57,7 @@ from pubsub_cluster.preview.report import Preview
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents, trimmed_to
 from pubsub_cluster.protocol.batch.recent import decode_sample
+from pubsub_cluster.protocol.batch.validation import has_only_numbers
 from pubsub_cluster.protocol.messages import (
     SUBSCRIBE_ITEM_FIELDS,
     UPDATE_ITEM_FIELDS,
@@ -105,6 +106,7 @@ class Engine:
         self._matcher = Matcher(self._table, self._clock, sampling)
         self._table.registry.linter.real_clock = not injected_clock
         self._units = UnitCheck(schema)
+        self._checked_header: Mapping[str, Any] | None = None  # of the last batch, if that was all to check
         self._has_injected_clock = injected_clock
         self._sampling = sampling
         self._generation_offset = 0
@@ -353,7 +355,9 @@ class Engine:
     def _publish(self, payload: Payload, at: datetime | int | None, ids: bool) -> Matches:
         table = self._table
         payload = trimmed_to(payload, table.limits.batch_size_bytes_max)
-        check_payload(payload.header, payload.buffers, table.limits)
+        if payload.header != self._checked_header:
+            check_payload(payload.header, payload.buffers, table.limits)
+            self._checked_header = payload.header if has_only_numbers(payload.header) else None
         if self._units.pending:
             self._units.look_at(payload)
         if at is not None:

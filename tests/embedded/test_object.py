@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 
 from pubsub_cluster import Engine, PubSubError
@@ -210,3 +211,13 @@ def test_an_engine_that_cannot_grow_names_a_remedy_and_stays_usable(monkeypatch:
         engine.subscribe_many({"id": f"r{n}", "expr": "a = 1"} for n in range(9))
     engine.subscribe("a = 1", id="r0")
     assert engine.match({"a": 1}) == ["s", "r0"]
+
+
+def test_a_batch_of_numbers_is_checked_unless_it_has_the_shape_of_the_last():
+    engine = Engine(limits=Limits(name_size_bytes_max=8))
+    engine.subscribe("a > 1", id="s")
+    for values, counts in ([1, 2], [0, 1]), ([3, 0], [1, 0]), ([3], [1]):
+        assert engine.publish({"a": np.array(values)}).counts.tolist() == counts
+    for _ in range(2):
+        with pytest.raises(PubSubError, match="name"):
+            engine.publish({"a" * 9: np.array([3])})

@@ -87,6 +87,14 @@ def check_payload(
     check_buffers(header, buffers, limits)
 
 
+def has_only_numbers(header: Mapping[str, Any]) -> bool:
+    """Return whether a checked header fixes the sizes of its buffers, in which any bytes are valid."""
+    return header["format"] == "columns" and all(
+        kind_of_column(one["type"]) == NUMBER and not one.get("valid") and not one.get("many")
+        for one in header["columns"]
+    )
+
+
 def check_buffers(header: Mapping[str, Any], buffers: Sequence[Buffer], limits: Limits) -> int:
     """Check the buffers of a batch whose header is checked already; return the bytes in all of them.
 
