@@ -13,7 +13,7 @@ import click
 
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import emit_json, json_option, note
-from pubsub_cluster.cli.output.terminal import echo
+from pubsub_cluster.cli.output.terminal import echo, echo_lines
 from pubsub_cluster.system.platforms import require_cluster_support, require_linux
 
 if TYPE_CHECKING:
@@ -82,7 +82,12 @@ def reproduce(
 
     if as_list or not (figures or all_figures):
         if as_json:
-            emit_json([{"name": name, "about": one.about} for name, one in FIGURES.items()])
+            emit_json(
+                [
+                    {"name": name, "about": one.about, "seconds": SMALL_SCALE_S[name]}
+                    for name, one in FIGURES.items()
+                ]
+            )
             return
         width = max(map(len, FIGURES))
         for name, experiment in FIGURES.items():
@@ -105,7 +110,7 @@ def reproduce(
         if as_json:
             continue
         for one in verdicts:
-            echo(_text(one, FIGURES[name].claims[one.claim]))
+            echo_lines(_text(one, FIGURES[name].claims[one.claim]))
         totals.update(one.verdict for one in verdicts)
         echo(f"{name}: " + ", ".join(files))
     if as_json:

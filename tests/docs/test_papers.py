@@ -71,7 +71,7 @@ def test_a_claim_that_needs_a_correction_does_not_hold_as_stated():
 def test_reproduce_states_each_claim_and_checks_its_folder_first(tmp_path, monkeypatch):
     done = CliRunner().invoke(reproduce, ["riabov-4", "--out", str(tmp_path)])
     assert PAPERS["RIABOV"]["RIABOV-27"].says in " ".join(done.stdout.split()) and "In all: " in done.stdout
-    assert not re.search(r"\b[ECRSN]:", done.stdout)
+    assert not re.search(r"\b[ECRSN]:", done.stdout) and "\n  paper  " in done.stdout
     monkeypatch.setitem(FIGURES, "riabov-4", FIGURES["riabov-4"]._replace(run=None))
     done = CliRunner().invoke(reproduce, ["riabov-4", "--out", str(tmp_path / "riabov-4.csv" / "more")])
     assert isinstance(done.exception, NotADirectoryError)
