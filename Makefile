@@ -3,7 +3,7 @@
 #   make demo               match real flights against alerts; DEMO_FLAGS=--no-spark skips Spark
 #   make job-board          start the Django example
 #   make test               before a commit: the quick tests of every part; PYTEST_FLAGS='-k name' selects some
-#   .ci/run                 before a merge: also the long tests, style, types and a sample of the external tests
+#   .ci/run                 before a merge: also most long tests, style, types and a sample of the external tests
 #   make test-release       before a release: all the rest that has not yet passed; ONLY='soak fuzz' selects
 #   make CHECK              run one of the checks that `.ci/run --help` lists, as in `make simulate SEEDS=100`
 #   make lint               check the style of code and prose, and the import rules
