@@ -192,8 +192,8 @@ def _number_methods(spaces: CodeSpaces, is_ordered: npt.NDArray[np.bool_]) -> tu
             method[attribute] = kernels.HASH
             size[attribute] = int(_slot_count(np.array([stop - start]))[0])
         elif stop - start >= GUIDED_COUNT_MIN and (scale := _mark_scale(_values(spaces, attribute))):
-            method[attribute], count = kernels.GUIDED, stop - start
-            size[attribute] = (count >> kernels.BUCKET_SHIFT) + 1 + count + kernels.MARKS_COUNTED + 1
+            method[attribute], marks = kernels.GUIDED, stop - start
+            size[attribute] = (marks >> kernels.BUCKET_SHIFT) + 1 + marks + kernels.MARKS_COUNTED + 1
             low[attribute] = np.float64(scale).view(np.int64)
     return method, low, size
 
