@@ -75,8 +75,7 @@ def test_reproduce_decides_every_claim_and_writes_its_files(
     for module in (subscriptions, memory, matching, loading):
         monkeypatch.setattr(module, "SIZES", {"small": (100, 1_000)})
     for module in (predicates, subscriptions, matching):
-        monkeypatch.setattr(module, "PASSES_MANY", 1)
-        monkeypatch.setattr(module, "PASSES_FEW", 1)
+        monkeypatch.setattr(module, "PASSES", 1)
     big = Topss("T-BIG", ((10_000, 20_000),))
     mix = Topss("T-MIX", (topss.SMALL, topss.MEDIUM, *big.domains))
     monkeypatch.setattr(predicates, "T_BIG", big)

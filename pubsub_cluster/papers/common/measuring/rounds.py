@@ -62,4 +62,4 @@ def typical_cpu_s[K, T](calls: Mapping[K, Callable[[], T]], rounds: int) -> tupl
 
 def noise() -> float:
     """Return the share by which four in five times have at most differed from their typical time."""
-    return round(float(np.quantile(_deviations, 0.8)), 3)
+    return round(float(np.quantile(_deviations or [0.0], 0.8)), 3)
