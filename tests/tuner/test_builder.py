@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.protocol.batch.raw_readings import with_readings
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.shm.index.code_space import CodeSpaces
 from pubsub_cluster.shm.index.layout import LayoutArrays, attach_layout, layout_lengths, move_layout
@@ -185,6 +186,7 @@ def test_sample_encodes_as_the_encoder_does(case: object) -> None:
     raw = raw_batch([flatten_event(e, case.schema, DEFAULT_LIMITS) for e in case.events])  # type: ignore[attr-defined]
     encoded = Encoder(spaces, names, TextBits([])).encode(raw)
     event = np.repeat(np.arange(raw.event_count), np.diff(encoded.entry_start))
+    raw = with_readings(raw, names)  # as the sample does
     for attribute, name in enumerate(names):
         mine = encoded.entry_attribute == attribute
         expected = set(zip(event[mine].tolist(), encoded.entry_label[mine].tolist(), strict=True))
