@@ -109,7 +109,7 @@ def test_columns_decode_as_their_events_flatten(
         if event_idx not in raw.refused:
             back = json.loads(event_as_json(header, buffers, event_idx))
             present = {name: value for name, value in event.items() if value != []}
-            assert back == _spelt(present)
+            assert back == json.loads(json.dumps(_spelt(present)), parse_constant=lambda _: None)  # NaN
 
 
 @settings(max_examples=scaled(100), deadline=None)
