@@ -25,6 +25,9 @@ PYTHON_VERSION = "3.14"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 # pip evaluates markers for this system, so it leaves out colorama.
 REQUIREMENTS = [*(one.partition(";")[0] for one in PROJECT["dependencies"]), "pytest-timeout", "colorama"]
+# Wine 8 lacks TCP_MAXRT, and ZeroMQ then drops the connection; RATE has no effect on TCP. It also aborts in
+# the WMI query of the module `platform`, which can do without.
+AT_START = "import sys, zmq; zmq.TCP_MAXRT = zmq.RATE; sys.modules['_wmi'] = None\n"
 NEEDS = "This needs Wine (Debian's packages wine and wine64) and micromamba, on x86-64 Linux."
 
 
@@ -67,14 +70,13 @@ def install(bed):
     pip = f"-m pip install -q --no-compile --only-binary :all: --python-version {PYTHON_VERSION}"
     options = ["--platform", "win_amd64", "--target", packages, "-c", ROOT / "constraints.txt"]
     subprocess.run([sys.executable, *pip.split(), *options, *REQUIREMENTS], check=True)
-    # Wine 8 lacks TCP_MAXRT, and ZeroMQ then drops the connection. RATE has no effect on TCP.
-    (packages / "wine.pth").write_text("import zmq; zmq.TCP_MAXRT = zmq.RATE\n")
+    (packages / "wine.pth").write_text(AT_START)
     with wine_server(bed) as environment:
         subprocess.run(["wine", "winecfg", "-v", "win10"], env=environment, check=True)
 
 
 def prepared():
-    pins = repr([PYTHON_VERSION, REQUIREMENTS, (ROOT / "constraints.txt").read_text()])
+    pins = repr([PYTHON_VERSION, REQUIREMENTS, AT_START, (ROOT / "constraints.txt").read_text()])
     return cached(f"windows-{hashlib.sha256(pins.encode()).hexdigest()[:8]}", install)
 
 
