@@ -8,7 +8,8 @@ import mmap
 import struct
 import time
 from collections import defaultdict
-from functools import cached_property
+from collections.abc import Callable, Iterable
+from functools import cache, cached_property
 from typing import NamedTuple
 
 import numpy as np
@@ -16,14 +17,16 @@ import numpy as np
 from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.base.deadline import CHECK_STEP, DEADLINE_REMEDY, Watch
 from pubsub_cluster.base.errors import LimitError
-from pubsub_cluster.base.tenants import unqualified
-from pubsub_cluster.language.predicate import Predicate, PredicateKind
-from pubsub_cluster.shm.catalogue import CatalogueCounts
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE, unqualified
+from pubsub_cluster.language.checks.storage import CARRIERS
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
+from pubsub_cluster.language.reference.normal_form import Values, literals_hold, predicate_holds
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.checks import deferred
 from pubsub_cluster.workers.checks.checker import owner_of
 from pubsub_cluster.workers.matching.costs import CostScan
-from pubsub_cluster.workers.reached import first_reached
 from pubsub_cluster.workers.strings import accents, comparisons, hits
 from pubsub_cluster.workers.strings.words import search
 from pubsub_cluster.workers.tasks import TaskMatcher
@@ -41,6 +44,10 @@ _KINDS_OF_TEST = {CHECK_STEP, *(one.STEP_NAME for one in (deferred, comparisons,
 """Names of steps that show nothing of any subscription."""
 _NUMBERS = struct.Struct("<dq")
 log = logging.getLogger("pubsub_cluster.worker")
+SAMPLE_EVENTS, SAMPLE_VALUES = 16, 256
+"""The events that are looked at, and the values of each of their attributes."""
+SEARCH_S_MAX = 0.25
+"""Other batches wait for the worker meanwhile. It is enough for some thousands of rows."""
 
 
 class _Culprit(NamedTuple):
@@ -198,3 +205,65 @@ def _costliest(share: float, period: str) -> str:
     percent = "less than 1%" if share < 0.01 else f"{share:.0%}"
     rest = "." if share >= DOMINANT_SHARE else "; `status` lists further costly subscriptions."
     return f"has the costliest test, with {percent} of all tests' time{period}{rest}"
+
+
+def first_reached(
+    catalogue: CatalogueReader, rows: Iterable[int], raw: RawBatch, is_shared: Callable[[Predicate], bool]
+) -> int | None:
+    """Return the first row whose plain conditions leave it to a shared test, in a sample of the events.
+
+    A test that runs before the index does not know its rows. Of ``s = 1 AND P`` and ``s = 2 AND P``, only the
+    first needs ``P`` for an event with ``s = 1``.
+    """
+    until_s = time.thread_time() + SEARCH_S_MAX
+    events = [
+        {name: each[:SAMPLE_VALUES] for name, each in event_values(raw, event).items()}
+        for event in _sample(raw)
+    ]
+
+    def truth(predicate: Predicate, values: Values) -> bool | None:
+        if predicate.attribute == TENANT_ATTRIBUTE:  # the rows are the tenant's own, but `raw` lacks its key
+            return True
+        if predicate.text_operator in CARRIERS or time.thread_time() > until_s:
+            return None
+        if predicate.kind >= PredicateKind.TEXT:  # it may be slow itself, so it is not run
+            names = predicate.attribute, *predicate.also_in
+            return None if any(name is None or name in values for name in names) else False
+        return predicate_holds(predicate, values)
+
+    truths = cache(lambda predicate: [truth(predicate, values) for values in events])
+    for row in rows:
+        form = catalogue.normal_form(row)
+        shared = [is_shared(predicate) for predicate in form.predicates]
+        cases = set(zip(*map(truths, form.predicates), strict=True))
+        if time.thread_time() > until_s:
+            break
+        if any(_needs(form, case, shared) for case in cases):
+            return row
+    return None
+
+
+def _needs(form: NormalForm, truth: tuple[bool | None, ...], shared: list[bool]) -> bool:
+    """Return whether some part of a form that has the shared test can hold; None stands for either value."""
+
+    def may_hold(literal: int) -> bool:
+        return truth[literal >> 1] != bool(literal & 1)
+
+    tested = {at for at, is_shared in enumerate(shared) if is_shared and truth[at] is None}
+    if form.clauses is not None:
+        clauses = (clause for clause in form.clauses if any(literal >> 1 in tested for literal in clause))
+        return any(all(map(may_hold, clause)) for clause in clauses)
+    return bool(tested) and literals_hold(form, may_hold)
+
+
+def _sample(raw: RawBatch) -> list[int]:
+    """Return events in proportion to their size, since one long text can take all the time."""
+    size = np.ones(raw.event_count)
+    for numbers, texts, _ in raw.attributes.values():
+        if numbers is not None:
+            size += np.bincount(numbers.event, minlength=len(size))
+        if texts is not None:
+            size += np.bincount(texts.event, 1 + texts.end - texts.start, len(size))
+    # Multiples of the golden ratio spread evenly, and cannot fall in step with a pattern in the events.
+    shares = np.arange(1, SAMPLE_EVENTS + 1) * (5**0.5 - 1) / 2 % 1
+    return sorted(set(size.cumsum().searchsorted(shares * size.sum()).tolist()))

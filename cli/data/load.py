@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from pubsub_cluster.base.errors import (
+    CallerError,
     PubSubError,
 )
 from pubsub_cluster.cli.common import (
@@ -28,7 +29,7 @@ from pubsub_cluster.cli.common import (
     note,
     note_error,
 )
-from pubsub_cluster.cli.data.loaded_sets import restore_set
+from pubsub_cluster.cli.data.listing import described, line_of
 from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
@@ -54,6 +55,8 @@ if TYPE_CHECKING:
 RESULTS_PER_CHUNK = 20_000
 ERRORS_SHOWN_MAX = 20
 ERRORS_KEPT_MAX = 10_000
+if TYPE_CHECKING:
+    from pubsub_cluster.client import Client
 
 
 @dataclass(slots=True)
@@ -356,3 +359,25 @@ def _report(tally: LoadTotals, reader: SubscriptionReader, others: str) -> None:
         unseen = tally.refused_count - min(len(tally.errors), ERRORS_SHOWN_MAX)
         more = f" ({unseen:,} more not shown; --json lists them)" if unseen else ""
         note(f"Refused {counted(tally.refused_count, 'line')}{more}{others}.")
+
+
+def restore_set(client: Client, name: str, ids: list[str]) -> str | None:
+    """Put subscriptions back into the set that ``list`` printed, or return a warning about those left out.
+
+    An existing set is left alone, because `apply` would remove its other members.
+    """
+    pages = described(client, dict.fromkeys(ids))
+    outside = [one for page in pages for _, one in page if isinstance(one, dict) and one["set"] != name]
+    if not outside:
+        return None
+    try:
+        if name not in client.sets():
+            client.apply(name, [line_of(one | {"set": None}) for one in outside], adopt=True)
+            return None
+        reason = "the set exists already"
+    except CallerError as error:
+        reason = error.condition
+    return (
+        f"loaded subscriptions ({len(outside):,}), such as {outside[0]['id']}, are not in their set {name}: "
+        f"{reason}. Use `apply --adopt` with all rules of the set."
+    )

@@ -5,13 +5,13 @@ sees one that lacks an answered batch.
 """
 
 import logging
-from collections import defaultdict
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 from itertools import groupby
+from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.coordinator.activity.envelopes import UnopenedEnvelopes
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.listeners.dispatcher import Dispatcher
@@ -19,6 +19,7 @@ from pubsub_cluster.coordinator.listeners.match_counters import MatchCounters
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.protocol.batch.recent import RecentEvents
+from pubsub_cluster.protocol.envelopes import ENVELOPES, unopened_warning
 from pubsub_cluster.shm.buffers.counters import CounterWriter
 from pubsub_cluster.shm.buffers.results import row_bytes_of
 from pubsub_cluster.system.histogram import LatencyHistogram
@@ -29,6 +30,32 @@ HELD_BATCHES_MAX, HELD_S_MAX = 8, 0.5
 """The timer leaves a few batches for later, because counting one costs almost as much as several."""
 STEP_MATCHES = 1 << 17
 log = logging.getLogger("pubsub_cluster.coordinator")
+SHOWN_S = 3_600.0
+"""How long a warning outlasts the last such batch."""
+
+
+class UnopenedEnvelopes:
+    """Counts the batches whose envelopes were matched unopened, by tenant and envelope, for the status."""
+
+    def __init__(self) -> None:
+        self._seen: dict[tuple[str, str], tuple[int, float]] = {}
+
+    def add(self, tenant: str, name: Any, now_s: float) -> None:
+        """Count a batch. A name that this version does not know is ignored."""
+        if type(name) is str and name in ENVELOPES:
+            count, last_s = self._seen.get((tenant, name), (0, now_s))
+            self._seen[tenant, name] = count + 1 if now_s - last_s < SHOWN_S else 1, now_s
+
+    def status(self, tenant: str | None, now_s: float) -> list[dict[str, Any]]:
+        """Return the recent envelopes of one tenant, or of all."""
+        counts: Counter[str] = Counter()
+        for (sender, name), (count, last_s) in self._seen.items():
+            if tenant in (None, sender) and now_s - last_s < SHOWN_S:
+                counts[name] += count
+        return [
+            {"envelope": name, "batch_count": count, "warning": unopened_warning(name, "envelope=")}
+            for name, count in counts.most_common()
+        ]
 
 
 @dataclass(kw_only=True, eq=False, repr=False)

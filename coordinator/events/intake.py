@@ -5,20 +5,23 @@ payload. The workers validate the events themselves. A publisher tends to repeat
 batches, so both are checked once and then remembered.
 """
 
+import zlib
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import Scope, qualified
-from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
-from pubsub_cluster.coordinator.events.fingerprint import fingerprint
+from pubsub_cluster.coordinator.events.batch_headers import BatchShape, BatchShapeCache
 from pubsub_cluster.coordinator.events.publish_queue import Publication
 from pubsub_cluster.language.names import check_name
-from pubsub_cluster.protocol.messages import Answer, PublishRequest
+from pubsub_cluster.protocol.batch_ids import is_generated
+from pubsub_cluster.protocol.messages import Answer, Buffer, PublishRequest
 from pubsub_cluster.registry.clock import Clock, check_timestamp
 
 ANSWERS: dict[Any, Answer] = {answer.value: answer for answer in Answer}
 SENDERS_MAX = 4_096
+SAMPLED_BYTES = 4_096
 
 
 class _Sender(NamedTuple):
@@ -88,3 +91,18 @@ class Intake:
         sender = _Sender(qualified(scope.tenant, name), qualified(scope.tenant, scope.owner))
         self._senders[scope, name] = sender
         return sender
+
+
+def fingerprint(
+    form: BatchShape, frames: Sequence[Buffer], size_bytes: int, batch_id: str, request: str
+) -> int:
+    """Return 64 bits that tell a retried batch from another that reuses its id.
+
+    The outbox stores them, so they must not change.
+    """
+    # The client's own ids are random, so bulk publishing need not pay for a pass over every byte.
+    is_sampled = size_bytes > SAMPLED_BYTES and is_generated(batch_id, request)
+    checksum = size_bytes
+    for buffer in frames:
+        checksum = zlib.crc32(buffer[:SAMPLED_BYTES] if is_sampled else buffer, checksum)
+    return form.batch_crc << 32 | checksum

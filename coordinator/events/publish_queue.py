@@ -70,7 +70,7 @@ class Publication(msgspec.Struct, gc=False):
     received_s : float
         When it arrived, on the monotonic clock.
     fingerprint : int
-        Of the content (`coordinator.events.fingerprint`).
+        Of the content (`coordinator.events.intake.fingerprint`).
     tenant : str
     owner : str or None
         The qualified owner to whom the sender is confined. The reply has only that owner's matches.

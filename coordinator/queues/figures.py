@@ -2,11 +2,13 @@
 
 import heapq
 from collections import Counter
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
 
-from pubsub_cluster.coordinator.queues.at_risk import at_risk
+from pubsub_cluster.base.tenants import unqualified
+from pubsub_cluster.coordinator.queues.backlog.digest_room import exceeds_limit, exceeds_quota
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue
 from pubsub_cluster.coordinator.queues.deduplication.alert_state import FIGURES
 from pubsub_cluster.coordinator.queues.problems import oldest_age_s, overdue_s, problems_of
@@ -15,6 +17,7 @@ from pubsub_cluster.health.status import QUEUE_PROBLEMS
 
 SHOWN_MAX = 100
 _NONE: Counter[str] = Counter()
+FAILURES_IN_A_ROW = 3  # a single notification gets there after half a minute, so a target may restart
 
 
 def describe(
@@ -94,3 +97,28 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         **{code: problem_counts[code] for code in QUEUE_PROBLEMS},
         "queues": [describe(durable, one, now_s) for one in largest],
     }
+
+
+def at_risk(durable: DurableService, queues: Iterable[Queue]) -> Iterator[dict[str, Any]]:
+    """Yield the queues and durable receivers that will soon refuse publishers, for the health status.
+
+    Each has its name and the reason. Only a receiver has an ``owner``.
+    """
+    for queue in queues:
+        if queue.waiting_count and not queue.is_personal and (reason := _reason(durable, queue)):
+            owner = unqualified(queue.owner) if queue.owner else None
+            yield {"tenant": queue.tenant, "name": queue.name, "owner": owner, "reason": reason}
+
+
+def _reason(durable: DurableService, queue: Queue) -> str | None:
+    if queue.refuses and (defined := queue.definition) is not None:
+        if defined.suspended:
+            return "suspended"
+        if defined.settings.webhook and durable.consumers.of(queue).failures_in_a_row >= FAILURES_IN_A_ROW:
+            return "failing"
+        if defined.settings.is_digest:  # it is meant to hold a period; `digest_room` watches it
+            return None
+    outbox, held = durable.outbox, (queue.held_count, queue.size_bytes)
+    if queue.refuses and exceeds_limit(outbox, queue, *held, len(queue.shares)):
+        return "half_full"
+    return "half_full" if exceeds_quota(outbox, queue, *held) else None

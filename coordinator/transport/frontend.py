@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 import zmq
+from zmq.utils import z85
 
 from pubsub_cluster.base.errors import ProtocolError, PubSubError
 from pubsub_cluster.base.limits import Limits
@@ -35,7 +36,6 @@ from pubsub_cluster.coordinator.transport.sockets import (
     readable,
     receive,
 )
-from pubsub_cluster.coordinator.transport.zap import KeyChecker
 from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import (
     MAGIC,
@@ -63,6 +63,7 @@ MESSAGES_PER_TURN = 256
 TURN_S = 0.002  # bounds receive time per iteration, so that worker results are not delayed
 MULTIPART_PEERS_MAX = 4_096
 _CONSUMERS_STARTS = b'{"op":"receive",', b'{"op":"settle",'
+HANDSHAKES_PER_TURN = 64
 
 
 class _Replies(msgspec.Struct):
@@ -303,3 +304,27 @@ def _parse_other(frames: list[Buffer], may_be_change: bool = True) -> Message | 
         return error.detached()
     except Exception as error:  # bytes from outside must never stop the loop
         return ProtocolError("the message cannot be read", seen=repr(error), request="")
+
+
+class KeyChecker:
+    """Answers libzmq's question whether a CURVE key may connect (ZAP, https://rfc.zeromq.org/spec/27/).
+
+    It runs in the poll loop, so it always sees the current accounts. ``admit(public_key, address)`` decides.
+    The key becomes the ``User-Id`` of the connection's messages.
+    """
+
+    def __init__(self, context: zmq.Context[zmq.Socket[bytes]], admit: Callable[[bytes, str], bool]) -> None:
+        self._admit = admit
+        self.socket = context.socket(zmq.REP)
+        self.socket.setsockopt(zmq.LINGER, 0)
+        self.socket.bind("inproc://zeromq.zap.01")
+
+    def answer(self) -> None:
+        """Decide the waiting handshakes."""
+        for _ in range(HANDSHAKES_PER_TURN):
+            if not readable(self.socket):
+                return
+            version, number, _, address, _, mechanism, *credentials = self.socket.recv_multipart()
+            key = z85.encode(credentials[0]) if mechanism == b"CURVE" else b""
+            status = b"200" if self._admit(key, address.decode(errors="replace")) else b"400"
+            self.socket.send_multipart([version, number, status, b"", key, b""])

@@ -5,13 +5,12 @@ reclaimed, partial segments are removed and it is restarted. The active generati
 """
 
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeAlias
 
 import numpy as np
 
 from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.coordinator.tuning.rebuild_policy import CAN_WAIT, RebuildPolicy
-from pubsub_cluster.coordinator.tuning.table_changes import all_decisions, trimmed_history
 from pubsub_cluster.health.feeds.messages import FeedFaults
 from pubsub_cluster.health.status import FEED_FAULTS
 from pubsub_cluster.shm.catalogue import CatalogueWriter
@@ -19,6 +18,7 @@ from pubsub_cluster.shm.catalogue.rows import is_removed
 from pubsub_cluster.shm.catalogue.store import FIRST_EPOCH, CatalogueColumns
 from pubsub_cluster.shm.segments.owner import Owner, SegmentName, unlink_segment
 from pubsub_cluster.tuner import messages as wire
+from pubsub_cluster.tuner.messages import CREATED, REMOVED
 
 SAMPLE_INTERVAL_S = 1.0
 """Sampling is infrequent because waking the tuner costs more than matching a single event."""
@@ -36,6 +36,9 @@ HISTORY_LENGTH = 64
 RESTART = "restart"  # the reason of a layout that was stored
 BUILD_KEYS = ("generation", "reason", "seconds", "version", "epoch")
 """What `TunerState.built` adds to the tuner's summary."""
+Record: TypeAlias = dict[str, Any]
+DECISIONS_MAX = 4_096  # in the history, which each `tune show` sends whole
+_UNPLANNED = {REMOVED: "no subscription fits it", CREATED: "subscriptions fit it"}
 
 
 @dataclass(slots=True)
@@ -244,3 +247,46 @@ def estimate_live(columns: CatalogueColumns, first: int, stop: int, version: int
     """Estimate the live rows in [first, stop) at `version`; exact for small ranges."""
     step = (stop - first) // LOOKED_AT_ROWS_MAX + 1
     return step * int(np.count_nonzero(~is_removed(columns, slice(first, stop, step), version)))
+
+
+def all_decisions(before: Record, after: Record) -> list[Record]:
+    """Return the decisions of the layout summary `after`, with one for each table that has come or gone.
+
+    Only the dynamic algorithm decides table by table. The comparison also finds what the greedy algorithm has
+    changed, even if the tuner has restarted and knows no earlier tables.
+    """
+    decided: list[Record] = after.get("decisions", [])
+    known = {(one["kind"], frozenset(one["attributes"])) for one in decided}
+    old, new = _tables(before), _tables(after)
+    # A threshold may remove a table of the greedy choice before any index has it.
+    existing = known | {(CREATED, frozenset(table["attributes"])) for table in old.values()}
+    decided = [
+        one
+        for one in decided
+        if one["kind"] != REMOVED or (CREATED, frozenset(one["attributes"])) in existing
+    ]
+    anew, changes = after.get("tables_chosen_anew"), []
+    for kind, own, other in (REMOVED, old, new), (CREATED, new, old):
+        reason = f"all tables were chosen anew: {anew}" if anew else _UNPLANNED[kind]
+        changes += [
+            {"kind": kind, "attributes": table["attributes"], "slices": table["slices"]}
+            | {"moved": table["clauses"], "reason": reason}
+            for key, table in own.items()
+            if key not in other and (kind, frozenset(table["attributes"])) not in known
+        ]
+    return changes + decided
+
+
+def trimmed_history(history: list[Record]) -> list[Record]:
+    """Leave out the oldest builds while there are more than `DECISIONS_MAX` decisions; the newest stays."""
+    while len(history) > 1 and sum(len(one.get("decisions", ())) for one in history) > DECISIONS_MAX:
+        history = history[1:]
+    return history
+
+
+def _tables(summary: Record) -> dict[frozenset[tuple[str, bool]], Record]:
+    """Key the tables by their attributes, and whether each is indexed by range."""
+    return {
+        frozenset(zip(table["attributes"], map(bool, table["slices"]), strict=True)): table
+        for table in summary.get("tables", [])
+    }

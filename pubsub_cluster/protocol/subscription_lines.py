@@ -4,8 +4,10 @@
 """
 
 import hashlib
+import json
 import re
-from collections.abc import Callable, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
@@ -18,7 +20,6 @@ from pubsub_cluster.language.record import ITEM_KEYS, standard_item, without_rep
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.credential_text import has_webhook
 from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
-from pubsub_cluster.protocol.repeated_keys import refuse_repeated_key, refuse_repeated_member
 
 COMMENT_STARTS = (b"#", b"--", b"//")
 DIGEST_BYTES = 12
@@ -29,6 +30,8 @@ _JSON_STRING = re.compile(rb'"(?:[^"\\]|\\.)*+"')
 _raw = msgspec.json.Decoder(msgspec.Raw).decode
 _item = msgspec.json.Decoder(ChangeItem).decode
 _sorted_json = msgspec.json.Encoder(order="sorted", enc_hook=str).encode
+_LISTS = ("Rules", "EventSourceMappings")
+_has_escaped_letter = re.compile(rb"\\u00[4-7]").search
 
 
 def read_item(
@@ -217,3 +220,59 @@ def _json(line: bytes) -> Any:
             f"the line is not JSON: {error}",
             remedy="Each line must be one JSON document or one expression in text form.",
         ) from None
+
+
+class _Object(dict[str, Any]):
+    def __init__(self, pairs: list[tuple[str, Any]]) -> None:
+        super().__init__(pairs)
+        self.pairs = pairs
+
+
+def refuse_repeated_member(line: bytes, names: Iterable[str]) -> None:
+    """Like `refuse_repeated_key`, for one rule with these members. Few valid lines are parsed again."""
+    for name in names:
+        if line.count(b'"%b"' % name.encode()) > 1:
+            return refuse_repeated_key(line)
+    return refuse_repeated_key(line) if _has_escaped_letter(line) else None
+
+
+def refuse_repeated_key(document: bytes) -> None:
+    """Raise `ExpressionError` if a rule, a list of rules or a template repeats a key.
+
+    A decoder keeps the last value, which may lose or resume a rule. Repeats within an expression are left
+    alone: in an EventBridge pattern, the last value counts by definition.
+    """
+    try:
+        root = json.loads(document, object_pairs_hook=_Object)
+    except ValueError, RecursionError:
+        return  # reported when the rules are read
+    for key in _repeated_keys(root):
+        raise ExpressionError(
+            f"the key {key[:80]!r} occurs twice in one object", remedy="Merge the two, or separate them."
+        )
+
+
+def _repeated_keys(root: Any) -> Iterator[str]:
+    yield from _repeats(root)
+    for name in _LISTS:
+        if isinstance(rules := _member(root, name), list):
+            for rule in rules:
+                yield from _repeats(rule)
+    if isinstance(resources := _member(root, "Resources"), dict):
+        yield from _repeats(resources)
+        for resource in resources.values():
+            properties = _member(resource, "Properties")
+            yield from _repeats(resource)
+            yield from _repeats(properties)
+            yield from _repeats(_member(properties, "Events"))
+
+
+def _member(value: Any, name: str) -> Any:
+    return value.get(name) if isinstance(value, dict) else None
+
+
+def _repeats(value: Any) -> list[str]:
+    if not isinstance(value, _Object) or len(value) == len(value.pairs):
+        return []
+    counts = Counter(key for key, _ in value.pairs)
+    return [key for key, count in counts.items() if count > 1]

@@ -14,7 +14,7 @@ import pytest
 from pubsub_cluster import Engine, read_events
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.coordinator.activity.envelopes import SHOWN_S, UnopenedEnvelopes
+from pubsub_cluster.coordinator.activity.ledger import SHOWN_S, UnopenedEnvelopes
 from pubsub_cluster.gateway.api import tables
 from pubsub_cluster.gateway.api.events import _Publisher
 from pubsub_cluster.language.schema import EMPTY_SCHEMA

@@ -12,7 +12,7 @@ pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
 import sigma.types as types
 
-from pubsub_cluster.file_matching.unindexed import UnindexedRules
+from pubsub_cluster.file_matching.warm_up import UnindexedRules
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.sigma_rules.documents import read_documents

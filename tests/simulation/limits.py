@@ -33,9 +33,9 @@ TINY = {
     "queues.deduplication.bases": {"KNOWN_SIZE_BYTES": (0, 500), "STEP_ROWS": (4,)},
     "queues.deduplication.comparison": {"STEP_PAIRS": (4,), "NEW_PAIRS_MAX": (3, 30)},
     "queues.deduplication.crowding": {"FIRST_EVENTS_MIN": (2,), "MATCHES_PER_RUN_MIN": (0,)},
-    "queues.deduplication.key_filter": {"SIZE_BYTES": (4, 64)},
     "queues.store.state.reading": {"LISTED_KEYS": (3,)},
     "queues.deduplication.table": {
+        "FILTER_SIZE_BYTES": (4, 64),
         "CACHE_SIZE_BYTES": (0, 2_000),
         "CROWDED_SIZE_BYTES": (1, 60),
         "READ_KEYS": (3,),

@@ -3,7 +3,7 @@
 import pytest
 
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
-from pubsub_cluster.workers.reached import first_reached
+from pubsub_cluster.workers.deadline_cause import first_reached
 from tests.support.tenant_rules import Rules
 
 

@@ -130,7 +130,7 @@ def match_scratch(layout: LayoutView) -> Scratch:
 
 
 def _tests_default_tenant(layout: LayoutView, names: list[str]) -> bool:
-    """Return whether some rows have the equality of `tuner.model.tenants`."""
+    """Return whether some rows have the equality of `tuner.model.work.broad_default_rows`."""
     if TENANT_ATTRIBUTE not in names:
         return False
     first, stop = layout.number_start[names.index(TENANT_ATTRIBUTE) :][:2]

@@ -14,19 +14,28 @@ from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import EventError, LimitError, UnknownIdError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.calls.changes import expression_json
+from pubsub_cluster.calls.highlighting import excerpts_of
 from pubsub_cluster.calls.queue_outcomes import QueueOutcomes
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.subscriptions import present_state
-from pubsub_cluster.gateway.console import reasons
 from pubsub_cluster.gateway.console.expression_text import summary
 from pubsub_cluster.gateway.console.listing import described, scan_step
 from pubsub_cluster.language.dialects import filters_in
 from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.language.events import FlatEvent
-from pubsub_cluster.language.expression import And, Expression
-from pubsub_cluster.language.reference.explain import explain, miss_count, tree_lines
-from pubsub_cluster.language.reference.highlights import Document, marker_of
+from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Expression
+from pubsub_cluster.language.places.passages import CONTEXT, PASSAGES
+from pubsub_cluster.language.reference.explain import (
+    Explained,
+    atom_line,
+    explain,
+    miss_count,
+    missed_predicates,
+    tree_lines,
+)
+from pubsub_cluster.language.reference.highlights import Document, Highlight, marker_of
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.strings.spellings import NUMBER_END
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.protocol.batch.decode import flat_events
 from pubsub_cluster.protocol.batch.payload import Payload, payload_from_documents
@@ -39,6 +48,7 @@ SCAN_S_MAX = 1.5
 ITEMS_PER_STEP = 500
 SHORT_LIST = 16
 """If no attribute has more values than this, the cost of evaluation needs no check."""
+FAILURES_SHOWN_MAX = 5
 
 
 @dataclass(frozen=True)
@@ -140,7 +150,7 @@ class Trial:
                 lines[LINES_MAX:] = ["... `pubsub-cluster explain` shows the rest"]
             results.append(
                 {name: item.get(name) for name in ("id", "owner", "misses", "conditions")}
-                | {"lines": lines, "failures": reasons.failures(explained), "passages": []}
+                | {"lines": lines, "failures": failures(explained), "passages": []}
                 | {"expression": summary(item["expr"], self.limits)}
                 | {"has_search": any(one["dialect"] == "search" for one in filters_in(item["expr"]))}
             )
@@ -148,9 +158,7 @@ class Trial:
         document = Document(event, self.schema, self.limits)
         with contextlib.suppress(OutOfTime), TimeSlice(SCAN_S_MAX):  # the others still have their lines
             for result, tree in zip(results, trees, strict=True):
-                result["passages"] = reasons.passages(
-                    event, document.highlights([marker_of(tree, self.schema)])
-                )
+                result["passages"] = passages(event, document.highlights([marker_of(tree, self.schema)]))
         return results
 
     def _trees(self, items: list[dict[str, Any]]) -> list[Expression]:
@@ -170,3 +178,26 @@ class Trial:
             "explain_steps_max", steps, int(STEPS_PER_S * SCAN_S_MAX), "comparisons to explain", remedy
         )
         return [candidate.tree for candidate in candidates]
+
+
+def passages(event: Any, highlights: list[Highlight]) -> list[dict[str, Any]]:
+    """Return excerpts as pieces, of which every second is marked; the page never parses HTML."""
+    return [
+        {"attribute": attribute, "pieces": pieces}
+        for attribute, pieces in excerpts_of(event, highlights, None, CONTEXT, PASSAGES, FAILURES_SHOWN_MAX)
+    ]
+
+
+def failures(explained: Explained) -> list[str]:
+    """Return a line for each of the first conditions that would have to change."""
+    return [_failure(one) for one in missed_predicates(explained)[:FAILURES_SHOWN_MAX]]
+
+
+def _failure(node: Explained) -> str:
+    atom = node.expression
+    if not (isinstance(atom, Atom) and atom.operator in WORD_OPERATORS):
+        return f"{'NOT ' if node.holds else ''}{atom_line(node)}"
+    words = str(atom.value).removesuffix(NUMBER_END)
+    return (
+        f"“{words}” is excluded: {''.join(node.found.values())}" if node.holds else f"“{words}” is not found"
+    )

@@ -4,13 +4,16 @@
 `text_terms`, and `text_form` joins the predicates with AND, OR and NOT.
 """
 
+import re
 from dataclasses import replace
 from typing import Any, Final, cast
 
 from pubsub_cluster.base.errors import ExpressionError, TextSyntaxError
+from pubsub_cluster.base.limits import check_depth
 from pubsub_cluster.language.expression import (
     ELEMENT,
     And,
+    Arithmetic,
     Atom,
     Constant,
     Expression,
@@ -31,10 +34,9 @@ from pubsub_cluster.language.geometry import METERS_PER_UNIT
 from pubsub_cluster.language.positions import error_at
 from pubsub_cluster.language.syntax.comparisons import as_written, compare, on_reference, term_test
 from pubsub_cluster.language.syntax.geojson import read_area
-from pubsub_cluster.language.syntax.text_cursor import CONSTANT_WORDS, TEST_KEYWORDS, TEXT_KEYWORDS
+from pubsub_cluster.language.syntax.text_cursor import CONSTANT_WORDS, TEST_KEYWORDS, TEXT_KEYWORDS, Cursor
 from pubsub_cluster.language.syntax.text_hints import operator_hint, table_hint
 from pubsub_cluster.language.syntax.text_lexer import TokenKind
-from pubsub_cluster.language.syntax.text_terms import TermParser
 from pubsub_cluster.language.syntax.wellformed import (
     check_tree,
 )
@@ -51,6 +53,80 @@ COMPARISON_SIGNS: Final = {
 }
 _IGNORED: Final = {"CASE": "ignore_case", "ACCENTS": "ignore_accents"}
 _CIRCLE: Final = "expected a circle such as WITHIN 5 km OF (52.52, 13.40)"
+_DATE: Final = re.compile(r"[0-9]{1,4}/[0-9]{1,2}/[0-9]{1,4}\b")
+# As in `type = image/png`, which is more likely a string than a quotient.
+_UNQUOTED: Final = re.compile(r"[^\W\d][\w.-]*/\w")
+
+
+class TermParser(Cursor):
+    """Parses the sides of a comparison: constants, attributes and arithmetic.
+
+    Sums, products and factors each have a method, which gives the operators their precedence. Any constant is
+    accepted here. `wellformed` refuses arithmetic on constants that are not numbers, so that all forms give
+    the same error.
+    """
+
+    def side(self, after_equality: bool = False) -> Any:
+        """Read one side of a comparison."""
+        position = self.peek().position
+        if _DATE.match(self.text, position) or (after_equality and _UNQUOTED.match(self.text, position)):
+            raise self.unexpected(
+                "this looks like a string without quotes",
+                "Dates and paths go in quotes. For a division, put spaces around the slash.",
+            )
+        return self.sum()
+
+    def sum(self) -> Any:
+        term = self.product()
+        while True:
+            if self.accept_sign("-"):
+                term = Arithmetic("-", term, self.product())
+            elif self.accept_sign("+") or self.sees_negative_number():
+                term = Arithmetic("+", term, self.product())
+            else:
+                return term
+
+    def product(self) -> Any:
+        term = self.factor()
+        while (token := self.peek()).kind is TokenKind.SIGN and token.value in ("*", "/", "%"):
+            self.cursor += 1
+            term = Arithmetic(token.value, term, self.factor())
+        return term
+
+    def sees_conversion(self) -> bool:
+        return self.sees_word("NUMBER") and self.sees_sign("(", ahead=1)
+
+    def reference(self) -> Reference:
+        """Read a path, with or without NUMBER around it."""
+        if not self.sees_conversion():
+            return Reference(self.path())
+        self.cursor += 2
+        path = self.path()
+        self.expect_sign(")", "NUMBER takes one attribute")
+        return Reference(path, as_number=True)
+
+    def factor(self) -> Any:
+        if self.sees_conversion():
+            return self.reference()
+        if self.sees_name() and not self.sees_typed_string():
+            before = self.peek(-1)
+            return Reference(self.path(on_right=before.kind is TokenKind.SIGN and before.value[-1] in "=<>"))
+        if not self.sees_sign("(") and not self.sees_sign("-"):
+            return self.constant()
+        self.depth += 1
+        check_depth(self.depth, self.limits)
+        if self.accept_sign("-"):
+            term = Arithmetic("-", 0, self.factor())
+        else:
+            self.cursor += 1
+            term = self.sum()
+            self.expect_sign(")", "a parenthesis is not closed")
+        self.depth -= 1
+        return term
+
+    def sees_negative_number(self, ahead: int = 0) -> bool:
+        token = self.peek(ahead)
+        return token.kind is TokenKind.NUMBER and self.text[token.position] == "-"
 
 
 class PredicateParser(TermParser):

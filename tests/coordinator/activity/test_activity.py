@@ -3,7 +3,7 @@
 import pytest
 
 from pubsub_cluster.base.errors import CallerError, ProtocolError
-from pubsub_cluster.coordinator.activity.history import HISTORY_S, History, Point
+from pubsub_cluster.coordinator.activity.recorder import HISTORY_S, History, Point
 from pubsub_cluster.coordinator.activity.tail import EVENTS_PER_S
 from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import next_generation, wait_until

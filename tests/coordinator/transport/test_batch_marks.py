@@ -6,7 +6,7 @@ import tracemalloc
 import pytest
 
 from pubsub_cluster.base.errors import BusyError, DuplicateIdError, ProtocolError
-from pubsub_cluster.coordinator.events.fingerprint import SAMPLED_BYTES
+from pubsub_cluster.coordinator.events.intake import SAMPLED_BYTES
 from pubsub_cluster.coordinator.transport import batch_marks, reply_cache
 from pubsub_cluster.coordinator.transport.batch_marks import BLOCK_BITS, BatchMarks, mark_of
 from pubsub_cluster.coordinator.transport.peers import identity_of

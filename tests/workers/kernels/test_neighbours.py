@@ -9,7 +9,7 @@ from pubsub_cluster.base.tenants import tenant_key
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.tuner.model import computed, deferral
-from pubsub_cluster.tuner.model import tenants as default_rows
+from pubsub_cluster.tuner.model import work as builder_input
 from pubsub_cluster.workers.delta import index as delta
 from pubsub_cluster.workers.delta.bitmaps import BitmapPart
 from pubsub_cluster.workers.matching import visibility
@@ -26,7 +26,7 @@ def as_in_a_large_catalogue(monkeypatch):
     monkeypatch.setattr(deferral, "CANDIDATE_NS", 1e12)
     monkeypatch.setattr(computed, "CANDIDATES_MIN", 0)
     monkeypatch.setattr(computed, "TOTAL_CANDIDATES_MIN", 0)
-    monkeypatch.setattr(default_rows, "CANDIDATES_MIN", 0)
+    monkeypatch.setattr(builder_input, "CANDIDATES_MIN", 0)
 
 
 def random_rule(r, depth=0):
