@@ -18,7 +18,7 @@ from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.base.deadline import CHECK_STEP, DEADLINE_REMEDY, Watch
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE, unqualified
-from pubsub_cluster.language.checks.storage import CARRIERS
+from pubsub_cluster.language.checks.storage import PSEUDO_PREDICATES
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.reference.normal_form import Values, literals_hold, predicate_holds
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
@@ -224,7 +224,7 @@ def first_reached(
     def truth(predicate: Predicate, values: Values) -> bool | None:
         if predicate.attribute == TENANT_ATTRIBUTE:  # the rows are the tenant's own, but `raw` lacks its key
             return True
-        if predicate.text_operator in CARRIERS or time.thread_time() > until_s:
+        if predicate.text_operator in PSEUDO_PREDICATES or time.thread_time() > until_s:
             return None
         if predicate.kind >= PredicateKind.TEXT:  # it may be slow itself, so it is not run
             names = predicate.attribute, *predicate.also_in

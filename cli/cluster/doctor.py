@@ -46,7 +46,7 @@ def doctor(config_file: Path | None, as_json: bool, **options: Any) -> None:
             echo(f"  {finding.state:<8} {finding.name:<15} {finding.detail}{optional}")
             if finding.remedy:
                 echo(f"  {'':<8} {'':<15} -> {finding.remedy}")
-        verdict = "A cluster can start here." if startable else "A cluster cannot start here yet."
-        echo_lines(f"\n{verdict}")
+        conclusion = "A cluster can start here." if startable else "A cluster cannot start here yet."
+        echo_lines(f"\n{conclusion}")
     if not startable:
         raise SystemExit(EXIT_ERROR)

@@ -111,7 +111,7 @@ def run_demo(options: DemoOptions, screen: Screen) -> Outcome:
         record = _publish(client, control, published, screen)
         reported = reported_alerts(record, handles)
         _show_results(options, published, alerts, reported, record, screen)
-        verdict = _verify(options, published, alerts, reported, screen)
+        verification = _verify(options, published, alerts, reported, screen)
         worker_restarts = int(control.status()["counters"]["worker_restarts"])
         screen.step("Stop", "shutting down the cluster and removing its shared memory and sockets.")
     screen.took()
@@ -120,14 +120,14 @@ def run_demo(options: DemoOptions, screen: Screen) -> Outcome:
         subscriptions=len(alerts),
         matches=record.match_count,
         events_per_second=round(record.events_per_second),
-        verified_events=verdict.event_count,
-        mismatches=len(verdict.mismatches),
+        verified_events=verification.event_count,
+        mismatches=len(verification.mismatches),
         generations=record.generation_count,
         shards=options.shards,
         worker_restarts=worker_restarts,
         seconds=round(time.perf_counter() - begin_s, 2),
     )
-    screen.verdict(outcome.to_dict(), options.output_dir)
+    screen.summary(outcome.to_dict(), options.output_dir)
     return outcome
 
 
@@ -387,18 +387,20 @@ def routes_by_alerts(flights: Flights, match_counts: NDArray[np.int64]) -> list[
 
 def _verify(
     options: DemoOptions, flights: Flights, alerts: list[Alert], reported: verify.Reported, screen: Screen
-) -> verify.Verdict:
+) -> verify.Verification:
     screen.step("Check", "comparing samples of the results with an independent naive matcher.")
     with Progress("Checking", verify.planned_pairs(flights, alerts), "pairs") as bar:
 
         def on_task(pair_count: int, mismatch_count: int) -> None:
             bar.advance(pair_count, counted(mismatch_count, "mismatch", "mismatches"))
 
-        verdict = verify.verify(flights, alerts, reported, options.seed, on_task)
-    differing = counted(len(verdict.mismatches), "mismatch", "mismatches")
-    screen.say(f"{counted(verdict.event_count, 'flight')}, {verdict.pair_count:,} pairs: {differing}")
-    for flight_idx, alert_idx in verdict.mismatches[:5]:
+        verification = verify.verify(flights, alerts, reported, options.seed, on_task)
+    differing = counted(len(verification.mismatches), "mismatch", "mismatches")
+    screen.say(
+        f"{counted(verification.event_count, 'flight')}, {verification.pair_count:,} pairs: {differing}"
+    )
+    for flight_idx, alert_idx in verification.mismatches[:5]:
         sentence = alerts[alert_idx].sentence if alert_idx >= 0 else "an unknown handle"
         screen.say(f"  differs: flight {flight_idx}, {sentence}")
     screen.took()
-    return verdict
+    return verification

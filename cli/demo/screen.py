@@ -67,7 +67,7 @@ class Screen:
             parts.append(f"{name} {' '.join(str(one) for one in pid) if several else pid}")
         return ", ".join(parts)
 
-    def verdict(self, outcome: dict[str, Any], output_dir: Path) -> None:
+    def summary(self, outcome: dict[str, Any], output_dir: Path) -> None:
         """Write the last lines."""
         right = outcome["mismatches"] == 0
         self._write("All checked results are correct." if right else "FAILED: see the mismatches above.")

@@ -61,7 +61,7 @@ class Task(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class Verification:
     """Result of the check.
 
     Attributes
@@ -99,7 +99,7 @@ def verify(
     seed: int,
     on_task: Callable[[int, int], None],
     process_count: int | None = None,
-) -> Verdict:
+) -> Verification:
     """Check the sampled flights.
 
     Parameters
@@ -139,7 +139,7 @@ def verify(
         except BaseException:
             pool.shutdown(wait=False, cancel_futures=True)
             raise
-    return Verdict(len({*sampled, *full}), pair_count, sorted(set(mismatches)))
+    return Verification(len({*sampled, *full}), pair_count, sorted(set(mismatches)))
 
 
 def planned_pairs(flights: Flights, alerts: list[Alert]) -> int:

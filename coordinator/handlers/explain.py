@@ -13,7 +13,7 @@ from pubsub_cluster.base.tenants import Scope
 from pubsub_cluster.coordinator.handlers.explain_delivery import DATES_US, delivery_of, shown_time
 from pubsub_cluster.coordinator.handlers.queues import is_visible
 from pubsub_cluster.coordinator.queues.backlog.queues import Queue, Queues
-from pubsub_cluster.coordinator.queues.deduplication.rehearsal import Subject, Verdict, rehearse
+from pubsub_cluster.coordinator.queues.deduplication.rehearsal import Forecast, Subject, rehearse
 from pubsub_cluster.coordinator.queues.deduplication.watched import read_watched
 from pubsub_cluster.coordinator.queues.routing.endings import NO_ROW
 from pubsub_cluster.coordinator.queues.routing.intake import Matched
@@ -104,20 +104,20 @@ def explain(
     taking, others, count = _listed(queues, scope, owner, names)
     if not (taking or others):
         return NO_QUEUES
-    verdicts = {one.number: Verdict("not_taken") for one in others}
-    verdicts |= {one.number: Verdict("new" if subject.is_match else "no_match") for one in taking}
+    forecasts = {one.number: Forecast("not_taken") for one in others}
+    forecasts |= {one.number: Forecast("new" if subject.is_match else "no_match") for one in taking}
     if filtering := [one for one in taking if one.filters]:
         takers = durable.recorder.intake.takers(matched, filters=True)
         left = [one for one in others if one.filters]
-        verdicts |= yield from rehearse(durable.alert_state, matched, takers, subject, filtering, left, now)
+        forecasts |= yield from rehearse(durable.alert_state, matched, takers, subject, filtering, left, now)
     outcomes = []
     for queue in (*taking, *others):
         if queue in queues:  # unless it was deleted meanwhile
-            verdict = verdicts[queue.number]
-            if verdict.outcome == "no_match" and holds:
-                verdict = Verdict("paused")
-            verdict = yield from delivery_of(durable, queue, matched, row, verdict, now)
-            outcomes.append(_outcome(queue, verdict))
+            forecast = forecasts[queue.number]
+            if forecast.outcome == "no_match" and holds:
+                forecast = Forecast("paused")
+            forecast = yield from delivery_of(durable, queue, matched, row, forecast, now)
+            outcomes.append(_outcome(queue, forecast))
     return {"queues": outcomes, "queues_omitted": count - len(taking) - len(others)}
 
 
@@ -141,21 +141,21 @@ def _listed(
     return taking, others, queues.named_count_of(scope.tenant)
 
 
-def _outcome(queue: Queue, verdict: Verdict) -> QueueOutcome:
-    until_us, found_us = verdict.until_us, verdict.found_us
-    text = _TEXTS[verdict.outcome, verdict.waits_for].format(
-        waits="already waiting" if verdict.is_waiting else "would wait", time=shown_time(queue, until_us)
+def _outcome(queue: Queue, forecast: Forecast) -> QueueOutcome:
+    until_us, found_us = forecast.until_us, forecast.found_us
+    text = _TEXTS[forecast.outcome, forecast.waits_for].format(
+        waits="already waiting" if forecast.is_waiting else "would wait", time=shown_time(queue, until_us)
     )
-    if verdict.outcome == "not_taken" and verdict.held_up_by:
+    if forecast.outcome == "not_taken" and forecast.held_up_by:
         text = "not taken"
     if found_us is not None and found_us in DATES_US:
         text += f", as found at {shown_time(queue, found_us)}"
     return {
         "name": queue.name,
-        "outcome": verdict.outcome,
-        "waits_for": verdict.waits_for,
+        "outcome": forecast.outcome,
+        "waits_for": forecast.waits_for,
         "until": until_us if until_us is not None and until_us in DATES_US else None,
-        "is_waiting": verdict.is_waiting,
-        "held_up_by": list(verdict.held_up_by),
-        "text": text + verdict.detail,
+        "is_waiting": forecast.is_waiting,
+        "held_up_by": list(forecast.held_up_by),
+        "text": text + forecast.detail,
     }

@@ -456,7 +456,7 @@ class Scheduler(Generations):
         self.slow_batches.discard(batch_no)
         self.generations[batch.generation].bound_batches -= 1
         batch.pool.bound_batches -= 1
-        return [_verdict(batch)] if batch.generation == self.current else [_verdict(batch), *self._retire()]
+        return [_outcome(batch)] if batch.generation == self.current else [_outcome(batch), *self._retire()]
 
     def _schedule(self, now_s: float) -> list[Instruction]:
         out = self._resume() if self._resuming else []
@@ -528,7 +528,7 @@ def _task(worker: Worker, run: TaskAttempt, batch: Batch) -> SendWorker:
     return SendWorker(worker.worker_idx, task)
 
 
-def _verdict(batch: Batch) -> Instruction:
+def _outcome(batch: Batch) -> Instruction:
     if batch.error is None:
         return BatchDone(batch.batch_no, batch.results[-1])
     return BatchDivided(batch.batch_no) if batch.work.is_group else BatchRefused(batch.batch_no, batch.error)

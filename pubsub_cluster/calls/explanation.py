@@ -60,11 +60,11 @@ class Explanation:
         return self.matches
 
     def __str__(self) -> str:
-        verdict = "matches" if self.matches else "does not match"
+        outcome = "matches" if self.matches else "does not match"
         window = "" if self.in_window else " (outside its validity window)"
         paused = "" if self.enabled else " (paused)"
         queues = [] if self.queues is None else self.queues.lines()
-        return "\n".join([f"{self.id} {verdict}{paused}{window}", *tree_lines(self.tree), *queues])
+        return "\n".join([f"{self.id} {outcome}{paused}{window}", *tree_lines(self.tree), *queues])
 
 
 def explain_event(expression: Expression, payload: Payload, schema: Schema, limits: Limits) -> Explained:

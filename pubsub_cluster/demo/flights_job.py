@@ -71,11 +71,11 @@ def joined_flights(
             found = found.join(F.broadcast(table), F.expr(on), "left").drop(*helpers)
             continue
         table = check(table).withColumnsRenamed({REJECTED: "_rejected", PROBLEMS: "_problems"})
-        verdict = {
+        outcome = {
             REJECTED: F.expr(f"{REJECTED} OR coalesce(_rejected, false)"),
             PROBLEMS: F.expr(f"concat({PROBLEMS}, coalesce(_problems, cast(array() AS {PROBLEM})))"),
         }
-        found = found.join(F.broadcast(table), F.expr(on), "left").withColumns(verdict)
+        found = found.join(F.broadcast(table), F.expr(on), "left").withColumns(outcome)
         found = found.drop(*helpers, "_rejected", "_problems")
     return found
 

@@ -12,7 +12,7 @@ from operator import and_, or_
 from typing import Any
 
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
-from pubsub_cluster.language.checks.storage import CARRIERS, check_of, has_check
+from pubsub_cluster.language.checks.storage import PSEUDO_PREDICATES, check_of, has_check
 from pubsub_cluster.language.event_sets import STEP_NAME, EventSets, Finder, Lookup, finder_of, value_lookups
 from pubsub_cluster.language.event_tree import with_tree
 from pubsub_cluster.language.events import FlatEvent
@@ -59,8 +59,8 @@ class FormSet:
         if form.clauses is None:
             self._programs[key] = renumbered(form.program)
         for clause in form.clauses or ():
-            # The carriers of a check only store it, and always pass.
-            own = (one for one in clause if form.predicates[one >> 1].text_operator not in CARRIERS)
+            # The pseudo-predicates of a check only store it, and always pass.
+            own = (one for one in clause if form.predicates[one >> 1].text_operator not in PSEUDO_PREDICATES)
             self._file((key, sorted(renumbered(own), key=self._costs.__getitem__)))
 
     def matches(self, events: Sequence[FlatEvent]) -> dict[int, int]:

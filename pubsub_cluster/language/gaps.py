@@ -174,8 +174,8 @@ def _encoded(rule: Expression) -> bytes:
 def decoded_ending(condition: bytes) -> Expression:
     """Return the rule of an `encoded_ending` or a `shared_ending`."""
     shape, constants = msgspec.msgpack.decode(base64.b64decode(condition.removeprefix(DERIVED)))
-    carrier = Predicate(PredicateKind.RANGE, None, constants=((ValueKind.TEXT, shape),))
-    return expression_of_shape(carrier, iter(constants).__next__)
+    pseudo_predicate = Predicate(PredicateKind.RANGE, None, constants=((ValueKind.TEXT, shape),))
+    return expression_of_shape(pseudo_predicate, iter(constants).__next__)
 
 
 # -- readings -----------------------------------------------------------------------------------------------

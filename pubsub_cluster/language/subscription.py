@@ -17,7 +17,7 @@ from pubsub_cluster.base.budget import Budget
 from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, for_stored_rules
 from pubsub_cluster.base.tenants import MARK, TENANT_ATTRIBUTE, tenant_key, tenant_of
-from pubsub_cluster.language.compiler.arrangement import with_required
+from pubsub_cluster.language.compiler.clause_plan import with_required
 from pubsub_cluster.language.compiler.from_conditions import ConditionCompiler
 from pubsub_cluster.language.compiler.from_pattern import PatternCompiler
 from pubsub_cluster.language.compiler.from_template import TemplateCompiler
@@ -123,7 +123,7 @@ def owned_form(form: Form, owner: str) -> Form:
     vocabulary = form.vocabulary
     equality = _tenant_equality(key, map(vocabulary.predicates.__getitem__, form.numbers))
     numbers = [*form.numbers, vocabulary.add(equality)]
-    return NumberedForm(vocabulary, numbers, form.arrangement.with_one_more, form.carrier)
+    return NumberedForm(vocabulary, numbers, form.clause_plan.with_one_more, form.pseudo_predicate)
 
 
 def decoded(expression: bytes) -> Any:

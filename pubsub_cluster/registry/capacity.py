@@ -32,7 +32,7 @@ def rows_bound(
     # An AND of atoms needs no more than its text shows, which is quicker to measure than its predicates.
     texts, others, atom_count = [], [], 0
     for form, expression in zip(forms, expressions, strict=True):
-        if type(form) is NumberedForm and form.arrangement.is_plain:
+        if type(form) is NumberedForm and form.clause_plan.is_plain:
             texts.append(expression)
             atom_count += len(form.numbers)
         else:
@@ -62,9 +62,9 @@ def _forms_bound(forms: list[Form]) -> CatalogueCounts:
     for form in forms:
         if isinstance(form, NumberedForm):
             numbers[form.vocabulary].update(form.numbers)
-            clauses += form.arrangement.clauses or (form.arrangement.program,)
-            if form.carrier is not None:
-                predicates.append(form.carrier)
+            clauses += form.clause_plan.clauses or (form.clause_plan.program,)
+            if form.pseudo_predicate is not None:
+                predicates.append(form.pseudo_predicate)
         else:
             unnumbered.append(form)
     for vocabulary, used in numbers.items():

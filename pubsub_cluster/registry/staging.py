@@ -120,7 +120,7 @@ def _stored(error: Exception) -> Exception:
 
 
 def _clause_count(form: Form) -> int:
-    return len((form.arrangement if isinstance(form, NumberedForm) else form).clauses or ())
+    return len((form.clause_plan if isinstance(form, NumberedForm) else form).clauses or ())
 
 
 def _is_same(expression: bytes, stored: bytes | None) -> bool:

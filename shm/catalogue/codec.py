@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, expand_slices
-from pubsub_cluster.language.checks.storage import CARRIERS
+from pubsub_cluster.language.checks.storage import PSEUDO_PREDICATES
 from pubsub_cluster.language.predicate import (
     KIND_OF_READING,
     READING_OF_KIND,
@@ -43,12 +43,12 @@ TEXT_OPERATOR_NAMES: tuple[str, ...] = (
     ">",
     ">=",
     "contains words",
-    *CARRIERS,
+    *PSEUDO_PREDICATES,
     "matches words",
 )
 """`Predicate.text_operator` by its number in the column ``predicate_operator``."""
 
-CARRIER_NUMBERS = tuple(map(TEXT_OPERATOR_NAMES.index, CARRIERS))
+PSEUDO_PREDICATE_NUMBERS = tuple(map(TEXT_OPERATOR_NAMES.index, PSEUDO_PREDICATES))
 
 FLAG_LO_OPEN = 1
 FLAG_HI_OPEN = 2

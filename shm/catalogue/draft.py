@@ -35,7 +35,7 @@ from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 
 Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
 _Table: TypeAlias = tuple[Sequence[str], int, Sequence[Record]]  # columns, first item, a record per item
-_numbers_of, _carrier_of = attrgetter("numbers"), attrgetter("carrier")
+_numbers_of, _pseudo_predicate_of = attrgetter("numbers"), attrgetter("pseudo_predicate")
 
 
 class NumberedRows(NamedTuple):
@@ -275,9 +275,11 @@ class Draft:
                 found += map(self._with_literals, run)
                 continue
             self._number_spelled(vocabulary, list(chain.from_iterable(map(_numbers_of, run))))
-            carriers = iter(self._number_carriers(run))
+            pseudo_predicates = iter(self._number_pseudo_predicates(run))
             found += [
-                replace(form, stored_carrier=(self._literals, next(carriers))) if form.carrier else form
+                replace(form, stored_pseudo_predicate=(self._literals, next(pseudo_predicates)))
+                if form.pseudo_predicate
+                else form
                 for form in run
             ]
         return found
@@ -345,16 +347,16 @@ class Draft:
                 given = FormColumns(run)
                 program_rows += (len(clause_counts) + np.flatnonzero(given.field("is_program"))).tolist()
                 found = given.clauses(
-                    self._number_column(vocabulary, given.numbers), self._number_carriers(run)
+                    self._number_column(vocabulary, given.numbers), self._number_pseudo_predicates(run)
                 )
                 for column, values in zip(columns, found, strict=True):
                     column.frombytes(np.asarray(values, np.int32).tobytes())
                 continue
-            for positive, arrangement in rows:
-                clauses = arrangement.clauses
+            for positive, clause_plan in rows:
+                clauses = clause_plan.clauses
                 if clauses is None:
                     program_rows.append(len(clause_counts))
-                    clauses = (arrangement.program,)
+                    clauses = (clause_plan.program,)
                 clause_counts.append(len(clauses))
                 for clause in clauses:
                     literal_counts.append(len(clause))
@@ -364,21 +366,23 @@ class Draft:
         return clause_counts, literal_counts, literals, program_rows
 
     def _by_row(self, forms: list[NumberedForm], flat: list[int]) -> list[tuple[list[int], Any]]:
-        """Return each form's positive literals and arrangement, given the literals of all their numbers."""
-        carriers, rows, stop = iter(self._number_carriers(forms)), [], 0
+        """Return each form's positive literals and clause plan, given the literals of all their numbers."""
+        pseudo_predicates, rows, stop = iter(self._number_pseudo_predicates(forms)), [], 0
         for form in forms:
             start, stop = stop, stop + len(form.numbers)
             positive = flat[start:stop]
-            if form.carrier is not None:
-                positive.insert(form.arrangement.carrier_at, next(carriers))
-            rows.append((positive, form.arrangement))
+            if form.pseudo_predicate is not None:
+                positive.insert(form.clause_plan.pseudo_predicate_at, next(pseudo_predicates))
+            rows.append((positive, form.clause_plan))
         return rows
 
-    def _number_carriers(self, forms: list[NumberedForm]) -> list[int]:
-        """Return the positive literals of the carriers that some forms have."""
-        carriers = list(filter(None, map(_carrier_of, forms)))
-        stored = [one[1] for form in forms if (one := form.stored_carrier) and one[0] is self._literals]
-        return stored if len(stored) == len(carriers) else self.number_predicates(carriers)
+    def _number_pseudo_predicates(self, forms: list[NumberedForm]) -> list[int]:
+        """Return the positive literals of the pseudo-predicates that some forms have."""
+        pseudo_predicates = list(filter(None, map(_pseudo_predicate_of, forms)))
+        stored = [
+            one[1] for form in forms if (one := form.stored_pseudo_predicate) and one[0] is self._literals
+        ]
+        return stored if len(stored) == len(pseudo_predicates) else self.number_predicates(pseudo_predicates)
 
     def _number_spelled(self, vocabulary: Vocabulary, numbers: list[int]) -> list[int]:
         """Return the positive literal of each of a vocabulary's predicates, caching it there."""

@@ -16,7 +16,12 @@ from pubsub_cluster.language.expression import Atom, Expression, Operator, Or
 from pubsub_cluster.language.gaps import has_kind, readings_of
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
-from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS, FLAG_HAS_HI, FLAG_HAS_LO, TEXT_OPERATOR_NAMES
+from pubsub_cluster.shm.catalogue.codec import (
+    FLAG_HAS_HI,
+    FLAG_HAS_LO,
+    PSEUDO_PREDICATE_NUMBERS,
+    TEXT_OPERATOR_NAMES,
+)
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import first_clauses
 
@@ -25,13 +30,13 @@ TESTED_MAX = 64  # readings for each event; with more, only the rules' own condi
 _SHAPE = TEXT_OPERATOR_NAMES.index(SHAPE)
 _RANGE, _COMPARE, _EXISTS = map(int, (PredicateKind.RANGE, PredicateKind.COMPARE, PredicateKind.EXISTS))
 _ANY_KIND = 127  # in place of a `ValueKind`
-_IS_CARRIER = np.isin(np.arange(len(TEXT_OPERATOR_NAMES)), CARRIER_NUMBERS)
+_IS_PSEUDO_PREDICATE = np.isin(np.arange(len(TEXT_OPERATOR_NAMES)), PSEUDO_PREDICATE_NUMBERS)
 _ENDS = FLAG_HAS_LO | FLAG_HAS_HI
 _compiled = functools.lru_cache(KNOWN_MAX)(compile_expression)
 
 
 def are_plain(catalogue: CatalogueReader, rows: I4) -> npt.NDArray[np.bool_]:
-    """Return which rows have one clause without negations. A check counts as one, since its carriers are."""
+    """Return which rows have one clause without negations. A check is stored with negations."""
     literals, counts = _literals(catalogue, rows)
     is_plain: npt.NDArray[np.bool_] = (
         first_clauses(catalogue.columns, rows + 1) - first_clauses(catalogue.columns, rows) == 1
@@ -106,7 +111,7 @@ class Readings:
         value_kind = np.where(is_range, columns.predicate_value_kind[numbers], _ANY_KIND)
         shared = columns.predicate_attribute[numbers].astype(np.int64) << 8 | value_kind
         is_named = columns.predicate_attribute[numbers] >= 0
-        chosen = (is_own | (is_named & (kind != _EXISTS) & ~_IS_CARRIER[operator])).nonzero()[0]
+        chosen = (is_own | (is_named & (kind != _EXISTS) & ~_IS_PSEUDO_PREDICATE[operator])).nonzero()[0]
         names = dict(
             zip(np.where(is_own, ~numbers, shared)[chosen].tolist(), numbers[chosen].tolist(), strict=True)
         )

@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U8, expand_slices
-from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS
+from pubsub_cluster.shm.catalogue.codec import PSEUDO_PREDICATE_NUMBERS
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
 
 BLOCK_ROWS = 1 << 17
@@ -98,14 +98,14 @@ def window_of(columns: CatalogueColumns, window_count: int, row: int) -> tuple[i
     return int(columns.window_from[at]), int(columns.window_until[at])
 
 
-def check_carriers(columns: CatalogueColumns, rows: I4) -> tuple[I4, I4]:
+def check_pseudo_predicates(columns: CatalogueColumns, rows: I4) -> tuple[I4, I4]:
     """Return the predicates with the shape and with the constants of each row's check; -1 without one."""
     first, count, _ = clause_ranges(columns, rows)
-    start, size = literal_ranges(columns, first[count > 0])  # the first clause has the carriers
+    start, size = literal_ranges(columns, first[count > 0])  # the first clause has the pseudo-predicates
     owner = np.flatnonzero(count).repeat(size)
     predicate = columns.literal[expand_slices(start, size)] >> 1
     operator = np.where(predicate >= 0, columns.predicate_operator[np.maximum(predicate, 0)], 0)
     shape, constants = np.full((2, len(rows)), -1, np.int32)
-    for found, number in ((shape, CARRIER_NUMBERS[0]), (constants, CARRIER_NUMBERS[1])):
+    for found, number in ((shape, PSEUDO_PREDICATE_NUMBERS[0]), (constants, PSEUDO_PREDICATE_NUMBERS[1])):
         found[owner[operator == number]] = predicate[operator == number]
     return shape, constants

@@ -217,7 +217,7 @@ class CatalogueWriter:
     ) -> int:
         """Append one subscription and return its row; see `append_many`."""
         owner_idx = -1 if owner is None else self._owners.get(owner)
-        if owner_idx is not None and isinstance(form, NumberedForm) and form.arrangement.is_plain:
+        if owner_idx is not None and isinstance(form, NumberedForm) and form.clause_plan.is_plain:
             known = form.vocabulary.literals(self._literals)
             literals: Sequence[int] = [known[number] for number in form.numbers]
             if UNNUMBERED not in literals:  # nothing to intern, and so nothing to undo
@@ -227,7 +227,7 @@ class CatalogueWriter:
         try:
             owner_idx, literal_counts, literals, counts = draft.write_shared(owner, form, self._store)
             row = handle, subscription_id, owner_idx, valid_from, valid_until
-            is_program = (form.arrangement if isinstance(form, NumberedForm) else form).clauses is None
+            is_program = (form.clause_plan if isinstance(form, NumberedForm) else form).clauses is None
             row_idx = self._write_row(counts, row, literal_counts, literals, is_program)
         except BaseException:
             draft.forget()

@@ -45,7 +45,7 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.values import number_keys_float64
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import decode_constant, event_attributes
-from pubsub_cluster.shm.catalogue.rows import check_carriers
+from pubsub_cluster.shm.catalogue.rows import check_pseudo_predicates
 from pubsub_cluster.tuner.model.build_input import BuildInput
 from pubsub_cluster.tuner.model.candidates import row_chances
 from pubsub_cluster.tuner.model.computed_attributes import ComputedAttributes, Item
@@ -107,7 +107,7 @@ def choose_computed(
 
 
 def _likeliest_shapes(catalogue: CatalogueReader, source: Source, chance: F8) -> list[_Shape]:
-    shape, constants = check_carriers(catalogue.columns, source.row_catalogue)
+    shape, constants = check_pseudo_predicates(catalogue.columns, source.row_catalogue)
     rows = np.flatnonzero(shape >= 0)
     if chance[rows].sum() < TOTAL_CANDIDATES_MIN:
         return []
@@ -142,9 +142,11 @@ def _widened(operator: Operator, whole: I8, part: F8) -> tuple[I8, F8]:
 class _Shape:
     """The layout rows whose checks differ only in their constants."""
 
-    def __init__(self, catalogue: CatalogueReader, shape: int, rows: I8, carriers: I4, chance: F8) -> None:
+    def __init__(
+        self, catalogue: CatalogueReader, shape: int, rows: I8, pseudo_predicates: I4, chance: F8
+    ) -> None:
         self.rows, self.chance, self._columns = rows, chance, catalogue.columns
-        self._first_constant = catalogue.columns.predicate_constant_start[carriers]
+        self._first_constant = catalogue.columns.predicate_constant_start[pseudo_predicates]
         # Each constant is its own index.
         self.check = without_outer_negations(
             expression_of_shape(catalogue.predicate(shape), itertools.count().__next__)

@@ -13,7 +13,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueCounts
-from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS
+from pubsub_cluster.shm.catalogue.codec import PSEUDO_PREDICATE_NUMBERS
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, first_clauses, literal_ranges, live_rows
 
 BLOCK_CLAUSES = 1 << 17
@@ -89,8 +89,8 @@ class Clauses(NamedTuple):
 def collect_source(columns: Any, counts: CatalogueCounts, version: int, rows: I4 | None = None) -> Source:
     """Collect the clauses and programs of `rows`; by default of all that are live at `version`, by handle."""
     rows = live_rows(columns, counts.rows, version) if rows is None else rows
-    carriers = np.isin(columns.predicate_operator[: counts.predicates], CARRIER_NUMBERS)
-    is_left_out = carriers if carriers.any() else None
+    pseudo_predicates = np.isin(columns.predicate_operator[: counts.predicates], PSEUDO_PREDICATE_NUMBERS)
+    is_left_out = pseudo_predicates if pseudo_predicates.any() else None
     blocks = [slice(first, first + BLOCK_CLAUSES) for first in range(0, len(rows), BLOCK_CLAUSES)]
     if all((_clauses(columns, rows[block])[1] == 1).all() for block in blocks):
         none = np.zeros(0, np.int64)

@@ -79,7 +79,9 @@ class Answers:
             size = len(questions.head)
             self.arrays = screens, _no_questions(size if size <= QUESTIONS_KEPT_MAX else QUESTIONS_MIN)
 
-    def answer(self, batch: EventBatch, outline: op.Outline, meter: RowMeter, gives_up: bool = False) -> None:
+    def answer(
+        self, batch: EventBatch, nested: op.NestedEvents, meter: RowMeter, gives_up: bool = False
+    ) -> None:
         """Answer the open questions; with `gives_up`, as `UNDECIDED`."""
         screens, questions = self.arrays
         count = int(questions.asked_count[0])
@@ -99,7 +101,7 @@ class Answers:
                 self._add_screens(tests)
             table[is_new, asked.ANSWER] = op.UNDECIDED  # never read: the kernel finds the screen first
         at = np.flatnonzero(is_open & ~is_new)
-        held = self._run(table[at, : asked.ANSWER].tolist(), batch, outline, meter)
+        held = self._run(table[at, : asked.ANSWER].tolist(), batch, nested, meter)
         table[at, asked.ANSWER] = [op.HOLDS if holds else op.FAILS for holds in held]
 
     def start_with(self, ready: ReadyScreens) -> None:
@@ -112,9 +114,9 @@ class Answers:
         self.arrays = screens, self.arrays[1]
 
     def _run(
-        self, questions: list[list[int]], batch: EventBatch, outline: op.Outline, meter: RowMeter
+        self, questions: list[list[int]], batch: EventBatch, nested: op.NestedEvents, meter: RowMeter
     ) -> list[bool]:
-        data, starts, stops = outline.data.data, outline.values.whole.data, outline.values.stop.data
+        data, starts, stops = nested.data.data, nested.values.whole.data, nested.values.stop.data
         values_of = lru_cache(1)(lambda event: event_values(batch.raw, event))
         known: dict[tuple[EncodedTest, bytes], bool] = {}
         held, entry, text = [], -1, b""

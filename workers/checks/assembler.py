@@ -37,7 +37,7 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.readings import with_numbers_read
-from pubsub_cluster.workers.checks.outline import OutlineReader
+from pubsub_cluster.workers.checks.nested_reader import NestedReader
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.parsing.entries import (
     KIND_ARRAY,
@@ -108,7 +108,7 @@ class Assembler:
         By instruction: the tests that Python runs. Their constants count from the instruction's.
     """
 
-    def __init__(self, reader: OutlineReader) -> None:
+    def __init__(self, reader: NestedReader) -> None:
         self.code: I4 = np.zeros((64, op.INSTRUCTION_WORDS), np.int32)
         self.uses_words = False
         self.asked: dict[int, Atom] = {}
@@ -116,7 +116,7 @@ class Assembler:
         self._count = 0
 
     def add(self, shape: Predicate) -> int:
-        """Assemble the program of a shape carrier; return its first instruction, or a verdict."""
+        """Assemble the program of a shape pseudo-predicate; return its first instruction, or an outcome."""
         numbered = expression_of_shape(shape, count().__next__)  # each constant is its own index
         try:
             return self._expression(numbered, _Place(op.HOLDS, op.FAILS))

@@ -24,13 +24,13 @@ from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKin
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS, decode_constant
+from pubsub_cluster.shm.catalogue.codec import PSEUDO_PREDICATE_NUMBERS, decode_constant
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.checks.answers import Answers
 from pubsub_cluster.workers.checks.assembler import Assembler
 from pubsub_cluster.workers.checks.meter import RowMeter
-from pubsub_cluster.workers.checks.outline import OutlineReader
+from pubsub_cluster.workers.checks.nested_reader import NestedReader
 from pubsub_cluster.workers.delta.keyed import catalogue_sources
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
@@ -48,7 +48,7 @@ SLICE_STEPS = 2_000_000
 _SCRATCH_BYTES = 1 << 18
 _TESTS_CACHED = 4_096
 _CANDIDATES_KEPT = 1_024
-_SHAPE, _CONSTANTS, _ = CARRIER_NUMBERS
+_SHAPE, _CONSTANTS, _ = PSEUDO_PREDICATE_NUMBERS
 _find_checks = FixedSignature(find_checks)
 _run_checks = FixedSignature(kernels.run_checks)
 
@@ -59,7 +59,7 @@ class Run(NamedTuple):
     candidates: op.Candidates
     rows: I8
     offsets: I8
-    outline: op.Outline
+    nested: op.NestedEvents
     meter: RowMeter
 
 
@@ -118,11 +118,11 @@ class Checker:
             if kept_count >= 0:
                 return candidates.kept[:kept_count]
             if kept_count == op.ASKED:
-                self._answers.answer(batch, run.outline, meter)
+                self._answers.answer(batch, run.nested, meter)
                 done = 0
             elif kept_count == op.UNDECIDED:
                 self._decide_rest(batch, run)
-            elif candidates.verdict[done - 1] == op.TOO_EXPENSIVE:
+            elif candidates.outcome[done - 1] == op.TOO_EXPENSIVE:
                 self._run_long(run, done - 1)
 
     def part_program(self, shape: Predicate, number: int, is_term: bool) -> int:
@@ -131,12 +131,12 @@ class Checker:
         self._load_word_classes()
         return program
 
-    def read(self, batch: EventBatch) -> op.Outline:
+    def read(self, batch: EventBatch) -> op.NestedEvents:
         """Return what the programs assembled so far read of a batch; valid until the next call."""
         return self._reader.read(batch)
 
     def run_parts(self, batch: EventBatch, run: Run, term_count: int, until_s: float | None) -> bool:
-        """Write the verdicts of programs from `part_program`; return whether all of them are decided.
+        """Write the outcomes of programs from `part_program`; return whether all of them are decided.
 
         Each event has the same programs, of which the first `term_count` are terms. The others may belong to
         removed rows or to another tenant, so they must not fail the batch, and stay undecided instead:
@@ -144,22 +144,22 @@ class Checker:
         - a program that is too expensive;
         - with `until_s`, those that need a test in Python, and all that are left at that `thread_time`.
         """
-        program, _, verdict = run.candidates[:3]
+        program, _, outcome = run.candidates[:3]
         done, is_decided = 0, True
         self._answers.clear()
         while True:
             if until_s is not None and thread_time() > until_s:
-                shared = verdict.reshape(len(run.offsets) - 1, -1)[:, term_count:]
+                shared = outcome.reshape(len(run.offsets) - 1, -1)[:, term_count:]
                 shared[shared == op.ASKED] = op.UNDECIDED
             done, kept_count = self._run(run, done, SLICE_STEPS)
             if kept_count >= 0 or kept_count == op.UNDECIDED:
                 return is_decided and kept_count >= 0
             check_deadline(CHECK_STEP)
             if kept_count == op.ASKED:
-                self._answers.answer(batch, run.outline, run.meter, gives_up=until_s is not None)
+                self._answers.answer(batch, run.nested, run.meter, gives_up=until_s is not None)
                 done = 0
-            elif verdict[done - 1] == op.TOO_EXPENSIVE:
-                rest = verdict[done:]
+            elif outcome[done - 1] == op.TOO_EXPENSIVE:
+                rest = outcome[done:]
                 rest[(rest == op.ASKED) & (program[done:] == program[done - 1])] = op.UNDECIDED
                 is_decided = False
 
@@ -177,7 +177,7 @@ class Checker:
         self._run(Run(self._candidates, offsets[:0], offsets, self._reader.read(batch), meter), 0, 0)
 
     def _reset(self, schema: Schema, limits: Limits) -> None:
-        self._reader = OutlineReader(schema, limits)
+        self._reader = NestedReader(schema, limits)
         self._assembler = Assembler(self._reader)
         self._answers = Answers(partial(_asked_predicate, self.catalogue, self._assembler.asked), CHECK_STEP)
         columns, none = self.catalogue.columns, np.zeros(0, np.int64)
@@ -223,7 +223,7 @@ class Checker:
             run.offsets,
             (first, steps),
             self._assembler.code,
-            run.outline,
+            run.nested,
             self._constants,
             self._answers.arrays,
             self._scratch,
@@ -234,14 +234,14 @@ class Checker:
     def _run_long(self, run: Run, at: int) -> None:
         """Run one check that does not fit a slice."""
         check_deadline(CHECK_STEP, worst_s=1.0)
-        run.candidates.verdict[at] = op.ASKED
+        run.candidates.outcome[at] = op.ASKED
         self._run(run._replace(offsets=run.offsets.clip(at, at + 1)), at, STEPS_MAX)
-        if run.candidates.verdict[at] == op.TOO_EXPENSIVE:
+        if run.candidates.outcome[at] == op.TOO_EXPENSIVE:
             raise self._too_expensive(int(run.rows[at]))
 
     def _decide_rest(self, batch: EventBatch, run: Run) -> None:
-        program, first_constant, verdict = run.candidates[:3]
-        undecided = np.flatnonzero(verdict[: len(run.rows)] == op.UNDECIDED)
+        program, first_constant, outcome = run.candidates[:3]
+        undecided = np.flatnonzero(outcome[: len(run.rows)] == op.UNDECIDED)
         events = run.offsets.searchsorted(undecided, "right") - 1
         values_of, refused = lru_cache(1)(batch.values_of), batch.refused
         known: dict[tuple[int, int, int], bool] = {}  # rows with the same check share the answer
@@ -255,7 +255,7 @@ class Checker:
                 test, started_ns = self._test_of(row), perf_counter_ns()
                 known[key] = event not in refused and test(values_of(event))
                 run.meter.python_ns[row] += perf_counter_ns() - started_ns
-            verdict[at] = op.HOLDS if known[key] else op.FAILS
+            outcome[at] = op.HOLDS if known[key] else op.FAILS
         self.undecided_count += len(known)
 
     def _too_expensive(self, row: int) -> LimitError:

@@ -20,7 +20,7 @@ from pubsub_cluster.language.expression import Term
 from pubsub_cluster.language.reference.computed import term_values
 from pubsub_cluster.language.values import is_wide, nearest_float, number_key
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.catalogue.rows import check_carriers
+from pubsub_cluster.shm.catalogue.rows import check_pseudo_predicates
 from pubsub_cluster.shm.catalogue.tenants import tenants_of
 from pubsub_cluster.shm.index.layout import COMPUTED_WORDS, IS_TERM, OF_ONE_TENANT, frozen
 from pubsub_cluster.workers.checks.checker import Checker, Run
@@ -56,7 +56,7 @@ class ComputedAttributes:
         self._by_tenant = ItemsByTenant(np.where(flags & OF_ONE_TENANT, tenants_of(catalogue, rows), SHARED))
         self._rows = rows.astype(np.int64)
         self._constants = catalogue.columns.predicate_constant_start[
-            check_carriers(catalogue.columns, rows)[1]
+            check_pseudo_predicates(catalogue.columns, rows)[1]
         ]
         self._parts = []
         self._terms: list[Term] = []  # of the first items
@@ -87,25 +87,25 @@ class ComputedAttributes:
         if self._checker.follow_schema(batch) or self._programs is None:
             self._programs = self._tiles = None  # in case assembling is interrupted
             self._programs = np.array([self._checker.part_program(*part) for part in self._parts], np.int32)
-        outline, count = self._checker.read(batch), batch.event_count
+        nested, count = self._checker.read(batch), batch.event_count
         until_s = None if skipped.get() is None else thread_time() + SLOW_BATCH_S
         if count <= self._block_events:
-            start, attribute, label = self._entries(encoded[1:4], batch, 0, outline, until_s)
+            start, attribute, label = self._entries(encoded[1:4], batch, 0, nested, until_s)
         else:
-            start, attribute, label = self._entries_in_blocks(encoded, batch, outline, until_s)
+            start, attribute, label = self._entries_in_blocks(encoded, batch, nested, until_s)
         return EncodedBatch(
             count, frozen(start), frozen(attribute), frozen(label), encoded.bit_start, encoded.bit
         )
 
     def _entries_in_blocks(
-        self, encoded: EncodedBatch, batch: EventBatch, outline: op.Outline, until_s: float | None
+        self, encoded: EncodedBatch, batch: EventBatch, nested: op.NestedEvents, until_s: float | None
     ) -> _Entries:
         sizes, attributes, labels = [np.zeros(1, np.int64)], [], []
         for first in range(0, batch.event_count, self._block_events):
             check_deadline(CHECK_STEP)
             stop = first + self._block_events
-            block = outline._replace(
-                event_first=outline.event_first[first:stop], event_stop=outline.event_stop[first:stop]
+            block = nested._replace(
+                event_first=nested.event_first[first:stop], event_stop=nested.event_stop[first:stop]
             )
             entries = encoded.entry_start[first : stop + 1], encoded.entry_attribute, encoded.entry_label
             start, attribute, label = self._entries(entries, batch, first, block, until_s)
@@ -115,14 +115,14 @@ class ComputedAttributes:
         return np.concatenate(sizes).cumsum(), np.concatenate(attributes), np.concatenate(labels)
 
     def _entries(
-        self, entries: _Entries, batch: EventBatch, first: int, outline: op.Outline, until_s: float | None
+        self, entries: _Entries, batch: EventBatch, first: int, nested: op.NestedEvents, until_s: float | None
     ) -> _Entries:
-        """Return `entries` and the computed ones, for the events of `outline`, which start at `first`."""
+        """Return `entries` and the computed ones, for the events of `nested`, which start at `first`."""
         event_count = len(entries[0]) - 1
         candidates, rows, offsets, attribute = self._tiled(event_count)
-        candidates.verdict.fill(op.ASKED)
-        values: tuple[np.ndarray, ...] = offsets, attribute, candidates.verdict, *candidates[4:]
-        run = Run(candidates, rows, offsets, outline, self.meter)
+        candidates.outcome.fill(op.ASKED)
+        values: tuple[np.ndarray, ...] = offsets, attribute, candidates.outcome, *candidates[4:]
+        run = Run(candidates, rows, offsets, nested, self.meter)
         is_decided = self._checker.run_parts(batch, run, self._term_count, until_s) or not self._term_count
         out, has_labels = self._labelled(entries, values)
         if is_decided and has_labels:
@@ -151,8 +151,8 @@ class ComputedAttributes:
             program, constant, whole, rows, attribute = (
                 np.tile(each[self._items], event_count) for each in columns
             )
-            verdict, kept = np.empty(len(rows), np.int8), np.empty(len(rows), np.int64)
-            candidates = op.Candidates(program, constant, verdict, kept, whole, np.zeros(len(rows)))
+            outcome, kept = np.empty(len(rows), np.int8), np.empty(len(rows), np.int64)
+            candidates = op.Candidates(program, constant, outcome, kept, whole, np.zeros(len(rows)))
             self._tiles = candidates, rows, np.arange(event_count + 1) * count, attribute
         return self._tiles
 
@@ -160,8 +160,8 @@ class ComputedAttributes:
         self, batch: EventBatch, first_event: int, offsets: I8, *columns: np.ndarray
     ) -> tuple[np.ndarray, ...]:
         """Replace each term that the kernel left undecided by its values, of which there may be several."""
-        verdict, count = columns[1], len(self._items)
-        is_open = (verdict == op.UNDECIDED) | (verdict == op.TOO_EXPENSIVE)
+        outcome, count = columns[1], len(self._items)
+        is_open = (outcome == op.UNDECIDED) | (outcome == op.TOO_EXPENSIVE)
         tree = lru_cache(1)(lambda event: tree_of(batch.values_of(event)))
         keys: dict[int, list[tuple[int, float]]] = {}
         for number, item in np.argwhere(is_open.reshape(-1, count)[:, : self._term_count]).tolist():
@@ -173,14 +173,14 @@ class ComputedAttributes:
             found = [] if event in batch.refused else term_values(term, tree(event), None)
             exact = {number_key(near) for value in found for near in _nearest(value)}
             keys[number * count + item] = sorted(exact)
-        copies = np.ones(len(verdict), np.int64)
+        copies = np.ones(len(outcome), np.int64)
         copies[list(keys)] = list(map(len, keys.values()))
         first = np.append(0, copies.cumsum())
-        attribute, verdict, whole, part = (column.repeat(copies) for column in columns)
+        attribute, outcome, whole, part = (column.repeat(copies) for column in columns)
         for at, mine in keys.items():
             for place, key in enumerate(mine, int(first[at])):
                 whole[place], part[place] = key
-        return first[offsets], attribute, verdict, whole, part
+        return first[offsets], attribute, outcome, whole, part
 
 
 def _nearest(value: bool | float | str) -> list[float]:

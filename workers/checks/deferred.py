@@ -18,7 +18,7 @@ from pubsub_cluster.workers.delta.keyed import catalogue_sources
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
-from pubsub_cluster.workers.events.outlines import outline_of_columns, outline_of_rows
+from pubsub_cluster.workers.events.nested_events import nested_from_columns, nested_from_rows
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.checks import deferred as kernels
 from pubsub_cluster.workers.kernels.checks import instructions as op
@@ -79,7 +79,7 @@ class DeferredPredicates:
         self._attributes: dict[str, int] = {}
         self._numbered: tuple[NameTable, int] | None = None
         self._name_of: I4 = np.zeros(0, np.int32)
-        self._last: tuple[FlatBatch, op.Outline] | None = None  # single events refill the same arrays
+        self._last: tuple[FlatBatch, op.NestedEvents] | None = None  # single events refill the same arrays
         self._buffers = np.empty(_CANDIDATES_KEPT, np.int8), np.empty(_CANDIDATES_KEPT, np.int64)
         self._stack = np.empty(0, np.int8)
         predicate = lru_cache(_PREDICATES_CACHED)(catalogue.predicate)
@@ -110,31 +110,31 @@ class DeferredPredicates:
 
     def confirm(self, batch: EventBatch, offsets: I8, rows: I8, counts: CatalogueCounts) -> I8 | None:
         """As `Checker.confirm`; None if no candidate has a deferred predicate."""
-        verdict, kept = self._buffers
+        outcome, kept = self._buffers
         if len(rows) > _CANDIDATES_KEPT:
-            verdict, kept = np.empty(len(rows), np.int8), np.empty(len(rows), np.int64)
-        longest = _find_deferred.call(rows, self._rows, verdict)
+            outcome, kept = np.empty(len(rows), np.int8), np.empty(len(rows), np.int64)
+        longest = _find_deferred.call(rows, self._rows, outcome)
         if not longest:
             return None
         if longest > len(self._stack):
             self._stack = np.empty(longest, np.int8)
-        outline, name_of = self._outline(batch, counts)
+        nested, name_of = self._nested(batch, counts)
         self._answers.clear()
         done = 0
         while True:
-            done, kept_count = self._run((rows, offsets, verdict, kept), done, outline, name_of)
+            done, kept_count = self._run((rows, offsets, outcome, kept), done, nested, name_of)
             if kept_count >= 0:
                 return kept[:kept_count]
             check_deadline(STEP_NAME if kept_count == op.ASKED else self._step_name(int(rows[done - 1])))
             if kept_count == op.ASKED:
-                self._answers.answer(batch, outline, self._meter)
+                self._answers.answer(batch, nested, self._meter)
                 done = 0
 
     def warm_up(self, batch: EventBatch, counts: CatalogueCounts) -> None:
         """Compile or load the kernels."""
         offsets = np.zeros(1, np.int64)
         self.confirm(batch, offsets, offsets[:0], counts)
-        self._run((offsets[:0], offsets, *self._buffers), 0, *self._outline(batch, counts))
+        self._run((offsets[:0], offsets, *self._buffers), 0, *self._nested(batch, counts))
 
     def _step_name(self, row: int) -> str:
         """Name a slice after the regular expression of its last row: most often the costliest one."""
@@ -156,15 +156,15 @@ class DeferredPredicates:
         return op.empty_memo(), op.pair_table()
 
     def _run(
-        self, candidates: tuple[np.ndarray, ...], first: int, outline: op.Outline, name_of: I4
+        self, candidates: tuple[np.ndarray, ...], first: int, nested: op.NestedEvents, name_of: I4
     ) -> tuple[int, int]:
         work = kernels.Work(name_of, *self._tables, self._stack, *self._answers.arrays, self._meter.arrays)
         result: tuple[int, int] = _run_deferred.call(
-            candidates, first, SLICE_STEPS, self._rows, outline, self._tests, work
+            candidates, first, SLICE_STEPS, self._rows, nested, self._tests, work
         )
         return result
 
-    def _outline(self, batch: EventBatch, counts: CatalogueCounts) -> tuple[op.Outline, I4]:
+    def _nested(self, batch: EventBatch, counts: CatalogueCounts) -> tuple[op.NestedEvents, I4]:
         """Return the events, and the number that each attribute of the catalogue has in them."""
         attributes, flat, names = self._attributes, batch.flat, batch.names
         for number in range(len(attributes), counts.attributes):
@@ -173,9 +173,9 @@ class DeferredPredicates:
             numbers = attributes
             if self._catalogue.columns.predicate_attribute[: counts.predicates].min(initial=0) < 0:
                 numbers = dict.fromkeys(batch.raw.attributes, _UNNAMED) | attributes  # for ANY ATTRIBUTE
-            return outline_of_columns(batch.raw, numbers), np.arange(len(attributes), dtype=np.int32)
+            return nested_from_columns(batch.raw, numbers), np.arange(len(attributes), dtype=np.int32)
         if self._numbered != (names, names.epoch) or len(self._name_of) < len(attributes):
             self._name_of, self._numbered = names.numbers_of(list(attributes)), (names, names.epoch)
         if self._last is None or self._last[0] is not flat:
-            self._last = flat, outline_of_rows(flat)
+            self._last = flat, nested_from_rows(flat)
         return self._last[1], self._name_of

@@ -1,7 +1,7 @@
 """Takes the alerts of events that are sorted by key and time through the table of `alerts.table`.
 
-Whether a miss ends an alert is the *verdict* of a condition, which only Python can find. The kernel remembers
-verdicts by *case*: a hash of all that the condition can see of an event. It stops to ask about new cases.
+Whether a miss ends an alert is the *outcome* of a condition, which only Python can find. The kernel remembers
+outcomes by *case*: a hash of all that the condition can see of an event. It stops to ask about new cases.
 """
 
 from typing import NamedTuple
@@ -17,9 +17,9 @@ STATE, SINCE, TOLD, MATCHED_AT, IS_KNOWN, IS_OPEN, CONDITION, FURTHER_CONDITION 
 """A miss can change an *open* alert. The further condition decides where the first is `UNDECIDED`."""
 EVENT, SERIAL, KNOWN_COUNT, OPEN_COUNT, TOLD_COUNT, ASKED_COUNT = PROGRESS_FIELDS = range(6)
 """`SERIAL` numbers the events of all calls, from 1."""
-FIRST_TERM, TERM_STOP, TESTED_AT, VERDICT = CONDITION_FIELDS = range(4)
+FIRST_TERM, TERM_STOP, TESTED_AT, OUTCOME = CONDITION_FIELDS = range(4)
 UNKNOWN, ENDS, KEEPS, UNDECIDED = range(4)
-"""The verdicts. The condition 0 has not been read yet."""
+"""The outcomes. The condition 0 has not been read yet."""
 NEW_KEY, FOLLOWS_EXPIRY, IS_DELETED = 1, 2, 4
 """The flags of an event."""
 _MATCH, _END, _EXPIRY = t.MATCH, t.END, t.EXPIRY
@@ -68,7 +68,7 @@ class Conditions(NamedTuple):
     numbers, errors, kinds, cells : [views, events]
         See `pipeline.keyed.views.View`.
     cases : int64[a power of 2]
-        A hash table, with a verdict in the two lowest bits of each case.
+        A hash table, with an outcome in the two lowest bits of each case.
     asked : int64[rules, 3]
         The questions: a rule, its field with the condition, and the case.
     """
@@ -112,21 +112,21 @@ _place_of = leaf(place_of)
 
 
 @leaf
-def _verdict(own: KeyAlerts, conditions: Conditions, rule: int, event: int) -> int:
+def _outcome(own: KeyAlerts, conditions: Conditions, rule: int, event: int) -> int:
     """Return whether a miss ends an alert. If that is `UNKNOWN`, there is a question about it."""
     for field in range(CONDITION, FURTHER_CONDITION + 1):
         number, serial = own.alerts[rule, field], own.progress[SERIAL]
         if number == 0 or conditions.fields[number, TESTED_AT] != serial:
             case = _case_of(conditions, number, event)
             conditions.fields[number, TESTED_AT] = serial
-            conditions.fields[number, VERDICT] = conditions.cases[_place_of(conditions.cases, case)] & 3
-            if conditions.fields[number, VERDICT] == UNKNOWN:
+            conditions.fields[number, OUTCOME] = conditions.cases[_place_of(conditions.cases, case)] & 3
+            if conditions.fields[number, OUTCOME] == UNKNOWN:
                 at = own.progress[ASKED_COUNT]
                 conditions.asked[at, 0], conditions.asked[at, 1], conditions.asked[at, 2] = rule, field, case
                 own.progress[ASKED_COUNT] += 1
-        if conditions.fields[number, VERDICT] != UNDECIDED:
+        if conditions.fields[number, OUTCOME] != UNDECIDED:
             break
-    return int(conditions.fields[number, VERDICT])
+    return int(conditions.fields[number, OUTCOME])
 
 
 @leaf
@@ -161,7 +161,7 @@ def _end_misses(own: KeyAlerts, conditions: Conditions, is_deleted: bool, time_u
     progress, alerts, kept_count = own.progress, own.alerts, 0
     for rule in own.open[: progress[OPEN_COUNT]]:
         is_miss = alerts[rule, MATCHED_AT] != progress[SERIAL]
-        if is_deleted or (is_miss and _verdict(own, conditions, rule, progress[EVENT]) == ENDS):
+        if is_deleted or (is_miss and _outcome(own, conditions, rule, progress[EVENT]) == ENDS):
             alerts[rule, IS_OPEN] = own.table[alerts[rule, STATE], _END, _MINDS_MISSES]
             _apply(own, rule, _END, time_us, told)
         own.open[kept_count] = rule

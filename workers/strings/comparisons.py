@@ -14,7 +14,7 @@ from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.events.outlines import outline_of_columns, outline_of_rows
+from pubsub_cluster.workers.events.nested_events import nested_from_columns, nested_from_rows
 from pubsub_cluster.workers.events.tenants import ItemsByTenant
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.checks import instructions as op
@@ -24,7 +24,7 @@ from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.automata import folding
 from pubsub_cluster.workers.strings.hits import gathered
 
-VERDICTS_MAX = 1 << 20
+OUTCOMES_MAX = 1 << 20
 STEP_NAME = "a comparison of two attributes"
 _compare_events = FixedSignature(compare_events)
 
@@ -61,13 +61,13 @@ class Comparisons:
             self._of_rows = self._of_columns.copy()
             self._of_rows[:, :2] = batch.names.numbers_of(list(self._numbers))[self._of_columns[:, :2]]
             self._trie = batch.names.trie
-        parts = self._find(outline_of_rows(batch.flat), self._of_rows, needed, lambda: batch.raw)
+        parts = self._find(nested_from_rows(batch.flat), self._of_rows, needed, lambda: batch.raw)
         return gathered(parts, batch.event_count)
 
     def find_raw(self, raw: RawBatch, needed: I8 | None = None) -> list[tuple[I4, I4]]:
         """As `find`, for values by attribute; by default with all comparisons."""
         needed = np.arange(len(self._bits)) if needed is None else needed
-        parts = self._find(outline_of_columns(raw, self._numbers), self._of_columns, needed, lambda: raw)
+        parts = self._find(nested_from_columns(raw, self._numbers), self._of_columns, needed, lambda: raw)
         return gathered(parts, raw.event_count)
 
     def spent(self) -> Spent:
@@ -77,30 +77,30 @@ class Comparisons:
         return Spent.joined([in_kernel, Spent.of_times(self._python_ns)])
 
     def _find(
-        self, outline: op.Outline, comparisons: I4, needed: I8, raw: Callable[[], RawBatch]
+        self, nested: op.NestedEvents, comparisons: I4, needed: I8, raw: Callable[[], RawBatch]
     ) -> Iterator[tuple[I4, I4]]:
-        event_count, step = len(outline.event_stop), max(VERDICTS_MAX // len(needed), 1)
+        event_count, step = len(nested.event_stop), max(OUTCOMES_MAX // len(needed), 1)
         first = 0
         while first < event_count:
             if first:
                 check_deadline(STEP_NAME)
-            verdict = np.empty((min(step, event_count - first), len(needed)), np.int8)
+            outcome = np.empty((min(step, event_count - first), len(needed)), np.int8)
             done, is_undecided = _compare_events.call(
-                outline, first, comparisons, needed, folding(), self._table, verdict, self._steps
+                nested, first, comparisons, needed, folding(), self._table, outcome, self._steps
             )
-            verdict = verdict[:done]
+            outcome = outcome[:done]
             if is_undecided:
-                self._decide_rest(verdict, needed, raw(), first)
-            rows, held = (verdict == op.HOLDS).nonzero()
+                self._decide_rest(outcome, needed, raw(), first)
+            rows, held = (outcome == op.HOLDS).nonzero()
             yield frozen(np.add(rows, first, dtype=np.int32)), frozen(self._bits[needed[held]])
             first += done
-            self._test_count += verdict.size
+            self._test_count += outcome.size
 
-    def _decide_rest(self, verdict: I1, needed: I8, raw: RawBatch, first: int) -> None:
+    def _decide_rest(self, outcome: I1, needed: I8, raw: RawBatch, first: int) -> None:
         values_of = lru_cache(1)(lambda row: event_values(raw, first + row))
-        for row, at in np.argwhere(verdict == op.UNDECIDED).tolist():
+        for row, at in np.argwhere(outcome == op.UNDECIDED).tolist():
             check_deadline(STEP_NAME)
             started_ns = perf_counter_ns()
             holds = predicate_holds(self._predicates[needed[at]], values_of(row))
             self._python_ns[self._bits.item(needed[at])] += perf_counter_ns() - started_ns
-            verdict[row, at] = op.HOLDS if holds else op.FAILS
+            outcome[row, at] = op.HOLDS if holds else op.FAILS

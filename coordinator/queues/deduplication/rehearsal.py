@@ -42,7 +42,7 @@ from pubsub_cluster.protocol.replies import QueueOutcomeName, WaitsFor
 _ONLY_EVENT = np.zeros(1, np.int64)
 
 
-class Verdict(NamedTuple):
+class Forecast(NamedTuple):
     """What a queue would do. A digest is not considered yet, so any notification is ``new``."""
 
     outcome: QueueOutcomeName
@@ -75,8 +75,8 @@ def rehearse(
     queues: Sequence[Queue],
     others: Sequence[Queue],
     now: Now,
-) -> Steps[dict[int, Verdict]]:
-    """Return the verdict of each of some queues that deduplicate, by number; raises `StoreError`.
+) -> Steps[dict[int, Forecast]]:
+    """Return the forecast of each of some queues that deduplicate, by number; raises `StoreError`.
 
     They may inherit from the `others`, which do not take the subscription.
     """
@@ -88,16 +88,16 @@ def rehearse(
     judge = judge._replace(on_unheard=lambda *_: None)
     rule = judge.identities(np.array([subject.row], np.int32))
     late = {number for order, _ in judge.lateness.late for number in order.queues}
-    verdicts = dict.fromkeys(late & taking, Verdict("late"))
+    forecasts = dict.fromkeys(late & taking, Forecast("late"))
     for source in policies.sources[judge.tenant]:
         keys = yield from alert_state.keys_by(source, matched)
         numbers = np.array([one for one in source.queues if one in taking and one not in late], np.uint32)
         stored_under = own_keys(rule.repeat(len(numbers)), numbers) if keys[0] == NO_KEY else keys
         known = yield from _alerts_of(alert_state, judge, distinct(stored_under), rule)
         for number in numbers[:, None]:
-            verdicts[number.item()] = yield from _decide(judge, subject, keys, rule, number, known)
+            forecasts[number.item()] = yield from _decide(judge, subject, keys, rule, number, known)
             yield None
-    return verdicts
+    return forecasts
 
 
 def _alerts_of(alert_state: AlertState, judge: Judge, keys: U8, rule: U8) -> Steps[Alerts]:
@@ -113,13 +113,13 @@ def _alerts_of(alert_state: AlertState, judge: Judge, keys: U8, rule: U8) -> Ste
     return joined(found)
 
 
-def _decide(judge: Judge, subject: Subject, keys: U8, rule: U8, queue: U4, known: Alerts) -> Steps[Verdict]:
+def _decide(judge: Judge, subject: Subject, keys: U8, rule: U8, queue: U4, known: Alerts) -> Steps[Forecast]:
     matches = Matches(_ONLY_EVENT, rule, queue).take(np.array([subject.is_match]))
     screened = judge.prepare(known, keys, _ONLY_EVENT, matches, subject.rows)
     if screened.moves is not None and (matches.queue != queue).any():
-        return Verdict("already_reported", detail=", or waiting, in the queue from which it has moved")
+        return Forecast("already_reported", detail=", or waiting, in the queue from which it has moved")
     if screened.counted is not None:
-        return Verdict("not_new")
+        return Forecast("not_new")
     known = screened.batch.known
     known = known.take((known.queue == queue) & (known.handles() == rule >> np.uint64(32)))
     known, states = _after_timers(judge, known, subject.is_active)
@@ -127,13 +127,13 @@ def _decide(judge: Judge, subject: Subject, keys: U8, rule: U8, queue: U4, known
     screened = judge.prepare(known, keys, _ONLY_EVENT, matches, subject.rows)
     decision, _ = yield from judge.decide(screened, Copies(screened.batch), _ONLY_EVENT)
     if decision.is_notified.any():
-        return Verdict("new")
+        return Forecast("new")
     if decision.cleared:
-        return Verdict("cleared")
+        return Forecast("cleared")
     policy, before = judge.policies.of(queue.item()), Alert()
     if keys[0] == NO_KEY:
         if policy.listens and subject.is_match:
-            return Verdict("no_key")
+            return Forecast("no_key")
         policy = policy.for_events_without_key()
     if known.size:
         before = load(policy, list(known.states())[-1], states.item(-1), judge.now)
@@ -152,7 +152,7 @@ def _after_timers(judge: Judge, known: Alerts, is_active: bool) -> tuple[Alerts,
     return decision.after, states
 
 
-def _of_match(policy: Policy, before: Alert, after: Stored, now: Now) -> Verdict:
+def _of_match(policy: Policy, before: Alert, after: Stored, now: Now) -> Forecast:
     """Say why a match gets no notification."""
     cools_until_us = after.told_us + policy.cooldown_us if after.told_us else None
     if after.alarm in PENDING:
@@ -162,18 +162,18 @@ def _of_match(policy: Policy, before: Alert, after: Stored, now: Now) -> Verdict
         if cools_until_us is not None and cools_until_us > until_us:
             until_us, waits_for = cools_until_us, "cooldown"
         is_waiting = before.alarm in PENDING and not is_listening and before.since_us == after.since_us
-        return Verdict("waiting", until_us, "silence" if is_listening else waits_for, is_waiting=is_waiting)
+        return Forecast("waiting", until_us, "silence" if is_listening else waits_for, is_waiting=is_waiting)
     if before.notification == NotificationState.DEAD:
-        return Verdict("dead_letter")
+        return Forecast("dead_letter")
     if before.is_reported and not policy.repeats:
         is_open = before.alarm == Alarm.OPEN and before.since_us != UNKNOWN_TIME
-        return Verdict(
+        return Forecast(
             "already_reported", found_us=before.reported_us or (before.since_us if is_open else None)
         )
-    return Verdict("cooldown", cools_until_us)
+    return Forecast("cooldown", cools_until_us)
 
 
-def _of_miss(before: Alert, after: Stored) -> Verdict:
+def _of_miss(before: Alert, after: Stored) -> Forecast:
     leaves_digest = before.notification == NotificationState.WAITING and after == BLANK
     ends_wait = before.alarm in PENDING and after.alarm not in PENDING
-    return Verdict("withdrawn" if leaves_digest or ends_wait else "no_match")
+    return Forecast("withdrawn" if leaves_digest or ends_wait else "no_match")

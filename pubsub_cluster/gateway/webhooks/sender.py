@@ -219,9 +219,9 @@ class Sender:
             failure = await self._target.post(body, self._signer.headers(identifier, int(time.time()), body))
             if failure is None:
                 self._succeeded(batch)
-            elif (verdict := await self._failed(batch, failure)) == "wait":
+            elif (next_step := await self._failed(batch, failure)) == "wait":
                 break
-            elif verdict == "split":
+            elif next_step == "split":
                 self._parts += ((time.monotonic(), part) for part in split_first(lane[tried - 1 :]))
                 self._start_posters()
                 return

@@ -43,7 +43,7 @@ from pubsub_cluster.language.readings import (
 )
 from pubsub_cluster.language.reference.normal_form import typed
 from pubsub_cluster.shm.catalogue.codec import event_attributes
-from pubsub_cluster.shm.catalogue.rows import check_carriers
+from pubsub_cluster.shm.catalogue.rows import check_pseudo_predicates
 
 RECENT_VALUES, TEXTS_MIN = 256, 4  # an attribute is judged by these, so that one stray value does not count
 ATTRIBUTES_MAX = 4_096  # events that use ids as keys have very many
@@ -201,7 +201,7 @@ def _ways(rules: Rules, rows: I4, name: str) -> tuple[I4, I8]:
     starts = run_starts(rows)
     kind_bits = np.bitwise_or.reduceat(1 << kinds.astype(np.int64), starts)
     rows = rows[starts]
-    return rows, check_carriers(columns, rows)[0].astype(np.int64) << max(ValueKind) + 1 | kind_bits
+    return rows, check_pseudo_predicates(columns, rows)[0].astype(np.int64) << max(ValueKind) + 1 | kind_bits
 
 
 def _needs_number(form: NormalForm, name: str, is_readable: bool) -> bool:

@@ -15,7 +15,7 @@ from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.health.feeds.rules import DECODED_ROWS_MAX, KEPT_S, STEPS_MAX, Rules
 from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.shm.catalogue.codec import event_attributes
-from pubsub_cluster.shm.catalogue.rows import check_carriers
+from pubsub_cluster.shm.catalogue.rows import check_pseudo_predicates
 
 EVENTS_MIN = 128  # sampled in a row
 NAMES_MAX = TENANTS_MAX = 4_096  # events that use ids as keys have very many names
@@ -118,7 +118,7 @@ def _matching_empty_events(rules: Rules, rows: I4) -> I4:
     may_hold[clauses.clause_idx[is_negated & clauses.is_program[clauses.clause_idx]]] = True
     rows, is_program = clauses.row[may_hold], clauses.is_program[may_hold]
     # Constants do not matter here, so one row stands for all whose checks have its shape, or that have none.
-    ways = np.where(is_program, rules.counts.predicates + rows, check_carriers(columns, rows)[0])
+    ways = np.where(is_program, rules.counts.predicates + rows, check_pseudo_predicates(columns, rows)[0])
     _, first, way_idx = np.unique(ways, return_index=True, return_inverse=True)
     holds = np.zeros(len(first), np.bool_)
     examples = rows[first[:DECODED_ROWS_MAX]]

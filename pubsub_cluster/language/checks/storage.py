@@ -1,11 +1,11 @@
 """Stores a check inside a normal form, so that the catalogue needs no further columns for it.
 
-A check travels in *carriers*, which are negated predicates with an empty range. A carrier always holds, so
-indexing, copying and compaction can treat it as an ordinary predicate.
+A check travels in *pseudo-predicates*, which are negated predicates with an empty range. A pseudo-predicate
+always holds, so indexing, copying and compaction can treat it as an ordinary predicate.
 
-The first kind of carrier holds the check's *shape*: its tree without the constants, as JSON. Similar
-subscriptions share a shape. The second kind holds the constants. Further carriers name the attributes that
-only the check reads, so that these attributes are not pruned from events.
+The first kind of pseudo-predicate holds the check's *shape*: its tree without the constants, as JSON. Similar
+subscriptions share a shape. The second kind holds the constants. Further pseudo-predicates name the
+attributes that only the check reads, so that these attributes are not pruned from events.
 """
 
 from collections.abc import Callable, Sequence
@@ -47,8 +47,8 @@ from pubsub_cluster.language.predicate import (
     ValueKind,
 )
 
-SHAPE, CONSTANTS, ATTRIBUTE = CARRIERS = ("check shape", "check constants", "check attribute")
-"""The `text_operator` of each kind of carrier."""
+SHAPE, CONSTANTS, ATTRIBUTE = PSEUDO_PREDICATES = ("check shape", "check constants", "check attribute")
+"""The `text_operator` of each kind of pseudo-predicate."""
 
 # Only a text predicate can be on any attribute. This pattern never matches.
 _ANY_ATTRIBUTE = Predicate(
@@ -63,8 +63,8 @@ _operator_of = attrgetter("text_operator")
 
 
 def with_check(form: NormalForm, check: Expression) -> NormalForm:
-    """Return `form`, which must be satisfiable, with the carriers of a schema-free check."""
-    return with_carriers(form, *shape_and_constants(check), names_read(check))
+    """Return `form`, which must be satisfiable, with the pseudo-predicates of a schema-free check."""
+    return with_pseudo_predicates(form, *shape_and_constants(check), names_read(check))
 
 
 def shape_and_constants(check: Expression | Term) -> tuple[bytes, list[Any]]:
@@ -83,20 +83,22 @@ def names_read(check: Expression) -> list[str | None]:
     return list(names)
 
 
-def with_carriers(
+def with_pseudo_predicates(
     form: NormalForm, shape: bytes, constants: Sequence[Any], names: Sequence[str | None]
 ) -> NormalForm:
     """Do what `with_check` does, given the results of `shape_and_constants` and `names_read`."""
     named = {predicate.attribute for predicate in form.predicates}
     first = next(filter(None, [*filter(named.__contains__, names), *names]), ELEMENT)
-    carriers = [
-        _carrier(SHAPE, first, ((_TEXT, shape),)),
-        _carrier(CONSTANTS, first, typed_constants(constants)),
+    pseudo_predicates = [
+        _pseudo_predicate(SHAPE, first, ((_TEXT, shape),)),
+        _pseudo_predicate(CONSTANTS, first, typed_constants(constants)),
     ]
     for name in names:
         if name not in named and name != first:
-            carriers.append(_ANY_ATTRIBUTE if name is None else _carrier(ATTRIBUTE, name, ()))
-    predicates = (*form.predicates, *carriers)
+            pseudo_predicates.append(
+                _ANY_ATTRIBUTE if name is None else _pseudo_predicate(ATTRIBUTE, name, ())
+            )
+    predicates = (*form.predicates, *pseudo_predicates)
     literals = range(2 * len(form.predicates) + 1, 2 * len(predicates), 2)
     if form.clauses is None:
         return NormalForm(predicates, None, (*form.program, *literals, -2 * (len(literals) + 1)))
@@ -104,7 +106,7 @@ def with_carriers(
 
 
 def typed_constants(constants: Sequence[Any]) -> tuple[tuple[ValueKind, CanonicalConstant], ...]:
-    """Return the constants of a check as their carrier has them."""
+    """Return the constants of a check as their pseudo-predicate has them."""
     return tuple(
         [
             (_TEXT, one.encode()) if isinstance(one, str) else (_KINDS.get(type(one), _NUMBER), one)
@@ -120,29 +122,33 @@ def has_check(form: NormalForm) -> bool:
 
 def check_of(form: NormalForm) -> Expression | None:
     """Return the check that a normal form carries, if any."""
-    carried = {each.text_operator: each for each in form.predicates if each.text_operator in CARRIERS}
+    carried = {
+        each.text_operator: each for each in form.predicates if each.text_operator in PSEUDO_PREDICATES
+    }
     if not carried:
         return None
     return expression_of_shape(carried[SHAPE], iter(constants_of(carried[CONSTANTS])).__next__)
 
 
-def constants_of(carrier: Predicate) -> list[Any]:
-    """Return the constants of a check, given their carrier."""
+def constants_of(pseudo_predicate: Predicate) -> list[Any]:
+    """Return the constants of a check, given their pseudo-predicate."""
     return [
         value.decode() if isinstance(value, bytes) and not is_area(value) else value
-        for _, value in carrier.constants
+        for _, value in pseudo_predicate.constants
     ]
 
 
-def expression_of_shape(carrier: Predicate, next_constant: Callable[[], Any]) -> Expression:
-    """Return the check of a shape carrier, calling `next_constant` for each of its constants in order."""
-    ((_, shape),) = carrier.constants
+def expression_of_shape(pseudo_predicate: Predicate, next_constant: Callable[[], Any]) -> Expression:
+    """Return the check that has a stored shape, calling `next_constant` for each constant in order."""
+    ((_, shape),) = pseudo_predicate.constants
     assert isinstance(shape, bytes)
     expression: Expression = _filled(msgspec.json.decode(shape), next_constant)
     return expression
 
 
-def _carrier(role: str, name: str, constants: tuple[tuple[ValueKind, CanonicalConstant], ...]) -> Predicate:
+def _pseudo_predicate(
+    role: str, name: str, constants: tuple[tuple[ValueKind, CanonicalConstant], ...]
+) -> Predicate:
     return Predicate(_RANGE, name, _BOOLEAN, True, None, True, False, constants, role)
 
 

@@ -1,8 +1,8 @@
 """Compiles ``ANY array (atom AND ...)`` atom by atom, because the whole seldom repeats but its atoms do.
 
 Each atom gives a predicate of the necessary condition and a piece of the check. The general compiler makes
-the carriers (`language.checks.storage`) once for each shape of check, so the stored form is defined only
-there.
+the pseudo-predicates (`language.checks.storage`) once for each shape of check, so the stored form is defined
+only there.
 """
 
 from collections.abc import Callable, Sequence
@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.checks.storage import shape_and_constants, typed_constants
-from pubsub_cluster.language.compiler.arrangement import ARRAY, CHECK, DERIVED
 from pubsub_cluster.language.compiler.canonical import canonical_literal, with_members
+from pubsub_cluster.language.compiler.clause_plan import ARRAY, CHECK, DERIVED
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.compiler.parts import SPELLING_SIZE_MAX, Declined, Part, Spellings
+from pubsub_cluster.language.compiler.parts import SOURCE_SIZE_MAX, Declined, Part, PartCache
 from pubsub_cluster.language.compiler.split import checked_atom
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
 from pubsub_cluster.language.expression import Atom, Expression, with_full_names
@@ -32,14 +32,14 @@ class _Element(NamedTuple):
 
 
 class _Model(NamedTuple):
-    """What all conditions with one shape share; `carriers` are numbers."""
+    """What all conditions with one shape share; `pseudo_predicates` are numbers."""
 
-    outline: str
-    carriers: list[int]
+    formula: str
+    pseudo_predicates: list[int]
     constants: Predicate
 
 
-class AnyParts[Spelling: (bytes, str)]:
+class AnyParts[Source: (bytes, str)]:
     """Compiles such conditions in one form; raises `Declined` or `CallerError`.
 
     Parameters
@@ -58,28 +58,30 @@ class AnyParts[Spelling: (bytes, str)]:
         schema: Schema,
         limits: Limits,
         vocabulary: Vocabulary,
-        atom_of: Callable[[Spelling], Atom | None],
-        tree_of: Callable[[Spelling, Limits], Expression],
+        atom_of: Callable[[Source], Atom | None],
+        tree_of: Callable[[Source, Limits], Expression],
     ) -> None:
-        self._schema, self._vocabulary, self._numbering = schema, vocabulary, Spellings(vocabulary)
+        self._schema, self._vocabulary, self._numbering = schema, vocabulary, PartCache(vocabulary)
         self._limits = replace(limits, nesting_depth_max=limits.nesting_depth_max - 1)  # for the outer AND
-        self._atom_of: Callable[[Spelling], Atom | None] = atom_of
-        self._tree_of: Callable[[Spelling, Limits], Expression] = tree_of
-        self._elements: dict[tuple[str, Spelling], _Element] = {}
+        self._atom_of: Callable[[Source], Atom | None] = atom_of
+        self._tree_of: Callable[[Source, Limits], Expression] = tree_of
+        self._elements: dict[tuple[str, Source], _Element] = {}
         self._models: dict[tuple[Any, ...], _Model] = {}
 
-    def part(self, spelling: Spelling, array: str, atoms: Sequence[Spelling]) -> Part:
-        """Compile a condition, given the spellings of its atoms."""
+    def part(self, source: Source, array: str, atoms: Sequence[Source]) -> Part:
+        """Compile a condition, given the source texts of its atoms."""
         known = self._elements.get
         elements = [known((array, one)) or self._element(array, one) for one in atoms]
         numbers, shapes, constants = zip(*elements, strict=True)
-        model = self._models.get((array, shapes)) or self._model(spelling, (array, shapes), numbers)
+        model = self._models.get((array, shapes)) or self._model(source, (array, shapes), numbers)
         return Part(
-            model.outline, numbers, (model.carriers, with_members(model.constants, sum(constants, ())))
+            model.formula,
+            numbers,
+            (model.pseudo_predicates, with_members(model.constants, sum(constants, ()))),
         )
 
-    def _element(self, array: str, spelling: Spelling) -> _Element:
-        atom = self._atom_of(spelling)
+    def _element(self, array: str, source: Source) -> _Element:
+        atom = self._atom_of(source)
         if atom is None or atom.attribute is None or atom.other or atom.ignore_case or atom.ignore_accents:
             raise Declined
         if repeats_scope(atom.attribute, array) or is_odd(atom.attribute):  # the linter must see the check
@@ -88,20 +90,20 @@ class AnyParts[Spelling: (bytes, str)]:
         if literal is None or literal.negated:
             raise Declined
         shape, constants = shape_and_constants(checked_atom(atom, literal))
-        (number,) = self._numbering.atom(literal, len(spelling)).numbers
+        (number,) = self._numbering.atom(literal, len(source)).numbers
         element = _Element(number, shape, typed_constants(constants))
-        if len(spelling) <= SPELLING_SIZE_MAX:
-            self._elements[array, spelling] = element
+        if len(source) <= SOURCE_SIZE_MAX:
+            self._elements[array, source] = element
             self._vocabulary.room -= 1
         return element
 
-    def _model(self, spelling: Spelling, key: tuple[Any, ...], numbers: Sequence[int]) -> _Model:
+    def _model(self, source: Source, key: tuple[Any, ...], numbers: Sequence[int]) -> _Model:
         vocabulary, count = self._vocabulary, len(numbers)
-        predicates = normalise(self._tree_of(spelling, self._limits), self._schema, self._limits).predicates
+        predicates = normalise(self._tree_of(source, self._limits), self._schema, self._limits).predicates
         if predicates[:count] != tuple(map(vocabulary.predicates.__getitem__, numbers)):
             raise Declined
         shape, constants, *array = predicates[count:]
-        outline = DERIVED * count + CHECK + ARRAY * len(array)
-        model = self._models[key] = _Model(outline, list(map(vocabulary.add, (shape, *array))), constants)
-        vocabulary.room -= count + len(spelling) // SPELLING_SIZE_MAX
+        formula = DERIVED * count + CHECK + ARRAY * len(array)
+        model = self._models[key] = _Model(formula, list(map(vocabulary.add, (shape, *array))), constants)
+        vocabulary.room -= count + len(source) // SOURCE_SIZE_MAX
         return model

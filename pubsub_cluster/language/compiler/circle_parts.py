@@ -3,8 +3,8 @@
 from typing import Final, cast
 
 from pubsub_cluster.base.limits import INT64_MAX, Limits
-from pubsub_cluster.language.compiler.arrangement import CHECK, DERIVED
 from pubsub_cluster.language.compiler.canonical import NUMBER, canonical_literal, with_members
+from pubsub_cluster.language.compiler.clause_plan import CHECK, DERIVED
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.parts import Declined, Part
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
@@ -13,8 +13,8 @@ from pubsub_cluster.language.geometry import around_circle, on_grid
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.wellformed import check_computed
 
-_OUTLINE: Final = 2 * DERIVED + CHECK
-_SIDES_AND_CARRIERS: Final = ((0, 2, 5, 7),)
+_FORMULA: Final = 2 * DERIVED + CHECK
+_SIDES_AND_PSEUDO_PREDICATES: Final = ((0, 2, 5, 7),)
 
 
 class CircleParts:
@@ -26,9 +26,9 @@ class CircleParts:
         model = Within(point, 10, 50, 1e6)
         check_computed(model, limits)
         form = normalise(model, schema, limits)
-        if form.clauses != _SIDES_AND_CARRIERS:
+        if form.clauses != _SIDES_AND_PSEUDO_PREDICATES:
             raise Declined
-        latitudes, longitudes, shape, self._carrier = form.predicates
+        latitudes, longitudes, shape, self._pseudo_predicate = form.predicates
         self._latitudes = _Sides(cast(str, latitudes.attribute), schema, vocabulary)
         self._longitudes = _Sides(cast(str, longitudes.attribute), schema, vocabulary)
         self._shape = [vocabulary.add(shape)]
@@ -42,8 +42,10 @@ class CircleParts:
             raise Declined
         west, east = longitudes[0]
         sides = self._latitudes[on_grid(south, north)], self._longitudes[on_grid(west, east)]
-        carrier = with_members(self._carrier, ((NUMBER, latitude), (NUMBER, longitude), (NUMBER, meters)))
-        return Part(_OUTLINE, sides, (self._shape, carrier))
+        pseudo_predicate = with_members(
+            self._pseudo_predicate, ((NUMBER, latitude), (NUMBER, longitude), (NUMBER, meters))
+        )
+        return Part(_FORMULA, sides, (self._shape, pseudo_predicate))
 
 
 class _Sides(dict[tuple[float, float], int]):

@@ -8,7 +8,7 @@ import math
 from dataclasses import replace
 from typing import Any
 
-from pubsub_cluster.language.checks.storage import CARRIERS, check_of
+from pubsub_cluster.language.checks.storage import PSEUDO_PREDICATES, check_of
 from pubsub_cluster.language.expression import And, Atom, Expression, Modifiers, Not, Operator, Or
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.readings import readings_tested
@@ -23,7 +23,7 @@ def expression_of(form: NormalForm) -> Expression:
 def _indexed(form: NormalForm) -> Expression:
     def literal(code: int) -> Expression:
         predicate = form.predicates[code >> 1]
-        if predicate.text_operator in CARRIERS:
+        if predicate.text_operator in PSEUDO_PREDICATES:
             return And(())
         if code & 1 and predicate.kind is PredicateKind.EXISTS:
             return Atom(predicate.attribute, Operator.NOT_EXISTS)

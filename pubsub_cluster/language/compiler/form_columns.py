@@ -17,7 +17,7 @@ from pubsub_cluster.language.compiler.vocabulary import NumberedForm
 FORMS_MIN = 32
 """Fewer forms are faster one by one."""
 
-_numbers_of, _arrangement_of = attrgetter("numbers"), attrgetter("arrangement")
+_numbers_of, _clause_plan_of = attrgetter("numbers"), attrgetter("clause_plan")
 
 
 def taken(values: array[int], positions: I4 | I8) -> I4:
@@ -40,31 +40,34 @@ class FormColumns:
         numbers = list(map(_numbers_of, forms))
         self.numbers, self.sizes = _column(chain.from_iterable(numbers)), _column(map(len, numbers))
         self.starts: I8 = self.sizes.cumsum() - self.sizes
-        self._arrangements = list(map(_arrangement_of, forms))
+        self._clause_plans = list(map(_clause_plan_of, forms))
 
     def field(self, name: str) -> I8:
-        """Return a number or a flag of each form's arrangement."""
-        return _column(map(attrgetter(name), self._arrangements))
+        """Return a number or a flag of each form's clause plan."""
+        return _column(map(attrgetter(name), self._clause_plans))
 
-    def clauses(self, positive: I4, carriers: Sequence[int]) -> tuple[I8, I4 | I8, I4 | I8]:
+    def clauses(self, positive: I4, pseudo_predicates: Sequence[int]) -> tuple[I8, I4 | I8, I4 | I8]:
         """Return the clauses of each form, the literals of each clause, and the literals.
 
-        `positive` has the literal of each of `numbers`, and `carriers` that of each form's carrier, if any.
+        `positive` has the literal of each of `numbers`, and `pseudo_predicates` that of each form's
+        pseudo-predicate, if any.
         """
-        if all(map(attrgetter("is_plain"), self._arrangements)):
+        if all(map(attrgetter("is_plain"), self._clause_plans)):
             return np.ones_like(self.sizes), self.sizes, positive
         starts = self.starts
-        if carriers:
-            carrier_at = self.field("carrier_at")
-            has_carrier = carrier_at >= 0
-            positive = np.insert(positive, (starts + carrier_at)[has_carrier], carriers)
-            starts = starts + has_carrier.cumsum() - has_carrier
+        if pseudo_predicates:
+            pseudo_predicate_at = self.field("pseudo_predicate_at")
+            has_pseudo_predicate = pseudo_predicate_at >= 0
+            positive = np.insert(
+                positive, (starts + pseudo_predicate_at)[has_pseudo_predicate], pseudo_predicates
+            )
+            starts = starts + has_pseudo_predicate.cumsum() - has_pseudo_predicate
         (code_counts, codes), (clause_counts, sizes) = self._joined("codes"), self._joined("clause_sizes")
         literals = positive[starts.repeat(code_counts) + (codes.clip(0) >> 1)] + (codes & 1)
         return clause_counts, sizes, np.where(codes < 0, codes, literals)
 
     def _joined(self, name: str) -> tuple[I8, I4]:
-        pieces = list(map(attrgetter(name), self._arrangements))
+        pieces = list(map(attrgetter(name), self._clause_plans))
         return _column(map(len, pieces)) // 4, np.frombuffer(b"".join(pieces), np.int32)
 
 

@@ -1,13 +1,13 @@
 """Compiles a rule from its conditions, each of which is parsed, checked and numbered only once.
 
-A *condition* is an operand of the rule's outer AND, and its *spelling* is its exact source text::
+A *condition* is an operand of the rule's outer AND, and is cached under its exact source text::
 
     kind = 'bike' AND (price < 90 OR sold = FALSE) AND POINT(lat, lon) WITHIN 5 km OF (48.1, 11.5)
     -------------     ----------------------------     -------------------------------------------
 
-The text is split at `` AND ``, and the JSON form at ``},{``. A wrong split is harmless, because a spelling
-is remembered only after it has parsed as a whole condition. The outlines of the conditions then give the
-clauses (`arrangement`), so no tree is built.
+The text is split at `` AND ``, and the JSON form at ``},{``. A wrong split is harmless, because a source text
+is remembered only after it has parsed as a whole condition. The formulas of the conditions then give the
+clauses (`clause_plan`), so no tree is built.
 
 This module raises no error. It declines invalid rules, unsatisfiable atoms, tags, dialects other than
 searches and SQL, and all checks but one required circle or ANY.
@@ -21,17 +21,17 @@ import msgspec
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.compiler.arrangement import ATOM, OR, arrangement_of, normalise_outline
 from pubsub_cluster.language.compiler.canonical import RANGE
+from pubsub_cluster.language.compiler.clause_plan import ATOM, OR, clause_plan_of, normalise_formula
 from pubsub_cluster.language.compiler.json_parts import JsonParts, json_conditions
-from pubsub_cluster.language.compiler.parts import MEMBERS_PER_ENTRY, Declined, Part, Spellings
+from pubsub_cluster.language.compiler.parts import MEMBERS_PER_ENTRY, Declined, Part, PartCache
 from pubsub_cluster.language.compiler.text_parts import TextParts, text_conditions
 from pubsub_cluster.language.compiler.vocabulary import Form, NumberedForm, Vocabulary
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
-SPELLINGS_MAX = 65_536
-ARRANGEMENTS_MAX, OUTLINE_SIZE_MAX = 512, 512
+PART_CACHE_MAX = 65_536
+CLAUSE_PLANS_MAX, FORMULA_SIZE_MAX = 512, 512
 KNOWN_SIZE_BYTES_MAX = 1_024  # bounds the time of look-ups, which no budget counts
 
 _DECLINED: Final = Declined, PubSubError, msgspec.MsgspecError, UnicodeError, RecursionError
@@ -47,21 +47,21 @@ class ConditionCompiler:
         # Each node or list member takes at least a byte, so this also bounds the node count.
         self._size_bytes_max = limits.nodes_per_subscription_max if limits.nesting_depth_max >= 1 else 0
         self._known_size_bytes_max = min(self._size_bytes_max, KNOWN_SIZE_BYTES_MAX)
-        self._arrangement = lru_cache(ARRANGEMENTS_MAX)(partial(arrangement_of, limits))
+        self._clause_plan = lru_cache(CLAUSE_PLANS_MAX)(partial(clause_plan_of, limits))
         self._renew()
 
     def _renew(self) -> None:
         """Forget all conditions. Existing forms keep the old vocabulary alive."""
         self._vocabulary = Vocabulary()
-        self._spellings = Spellings(self._vocabulary)
-        self._json = JsonParts(self._schema, self._limits, self._vocabulary, self._spellings)
-        self._text = TextParts(self._schema, self._limits, self._vocabulary, self._spellings)
+        self._part_cache = PartCache(self._vocabulary)
+        self._json = JsonParts(self._schema, self._limits, self._vocabulary, self._part_cache)
+        self._text = TextParts(self._schema, self._limits, self._vocabulary, self._part_cache)
 
     def read(self, data: bytes) -> Form | None:
         """Compile the JSON form, or the text form as a JSON string; return None for a declined rule."""
         if len(data) > self._size_bytes_max:
             return None
-        if self._vocabulary.room <= 0 or len(self._spellings) >= SPELLINGS_MAX:
+        if self._vocabulary.room <= 0 or len(self._part_cache) >= PART_CACHE_MAX:
             self._renew()
         try:
             if data[:1] != b'"':
@@ -78,25 +78,25 @@ class ConditionCompiler:
         """Do what `read` does for an AND of known tests, given its size as JSON; otherwise return None."""
         if size_bytes > self._known_size_bytes_max:
             return None
-        numbers: list[Any] = [*map(self._spellings.get, text.split(" AND "))]
+        numbers: list[Any] = [*map(self._part_cache.get, text.split(" AND "))]
         if None in numbers:
             return None
-        outline = ATOM * len(numbers)
+        formula = ATOM * len(numbers)
         if Part in map(type, numbers):  # such as NOT IN, which is two predicates
-            parts, outline, numbers = numbers, "", []
+            parts, formula, numbers = numbers, "", []
             for part in parts:
                 if type(part) is int:
-                    outline += ATOM
+                    formula += ATOM
                     numbers.append(part)
-                elif part.check or OR in part.outline or len(part.numbers) > 2:
+                elif part.check or OR in part.formula or len(part.numbers) > 2:
                     return None
                 else:
-                    outline += part.outline
+                    formula += part.formula
                     numbers += part.numbers
         if len({*numbers}) < len(numbers) or (self._has_unique and self._may_intersect(numbers)):
             return None
-        arrangement = self._arrangement(outline) if len(outline) <= OUTLINE_SIZE_MAX else None
-        return NumberedForm(self._vocabulary, numbers, arrangement) if arrangement else None
+        clause_plan = self._clause_plan(formula) if len(formula) <= FORMULA_SIZE_MAX else None
+        return NumberedForm(self._vocabulary, numbers, clause_plan) if clause_plan else None
 
     def known_texts(self, expressions: Sequence[bytes]) -> list[Form | None]:
         """Do what `known_text` does for many expressions, as `read` takes them."""
@@ -110,51 +110,51 @@ class ConditionCompiler:
         except msgspec.MsgspecError, UnicodeDecodeError:
             return [None] * len(expressions)
 
-    def _joined[Spelling: (bytes, str)](
-        self, spellings: list[Spelling], compile_new: Callable[[Spelling], Part]
+    def _joined[Source: (bytes, str)](
+        self, part_cache: list[Source], compile_new: Callable[[Source], Part]
     ) -> Form | None:
-        outline, check, look_up = "", None, self._spellings.get
+        formula, check, look_up = "", None, self._part_cache.get
         numbers: list[int] = []
-        for spelling in spellings:
-            known = look_up(spelling)
+        for source in part_cache:
+            known = look_up(source)
             if isinstance(known, int):
-                outline += ATOM
+                formula += ATOM
                 numbers.append(known)
                 continue
-            part = known or compile_new(spelling)
-            outline += part.outline
+            part = known or compile_new(source)
+            formula += part.formula
             numbers += part.numbers
             if part.check:
                 if check:
                     return None
                 check = part.check
-        if len(outline) > OUTLINE_SIZE_MAX:
+        if len(formula) > FORMULA_SIZE_MAX:
             return None
         if self._has_unique and self._may_intersect(numbers):
-            arrangement = None
+            clause_plan = None
         elif len({*numbers}) == len(numbers):
-            arrangement = self._arrangement(outline)
+            clause_plan = self._clause_plan(formula)
         else:
             distinct = list(dict.fromkeys(numbers))
-            arrangement = self._arrangement(outline, tuple(map(distinct.index, numbers)))
-            numbers = distinct if arrangement else numbers
-        if arrangement is None:
+            clause_plan = self._clause_plan(formula, tuple(map(distinct.index, numbers)))
+            numbers = distinct if clause_plan else numbers
+        if clause_plan is None:
             predicates = map(self._vocabulary.predicates.__getitem__, numbers)
-            return None if check else normalise_outline(outline, predicates, self._schema, self._limits)
+            return None if check else normalise_formula(formula, predicates, self._schema, self._limits)
         if check is None:
-            return NumberedForm(self._vocabulary, numbers, arrangement)
-        carriers, constants = check
-        if len(carriers) > 1:
+            return NumberedForm(self._vocabulary, numbers, clause_plan)
+        pseudo_predicates, constants = check
+        if len(pseudo_predicates) > 1:
             listed = self._vocabulary.predicates
-            if listed[carriers[1]].attribute in [listed[number].attribute for number in numbers]:
-                return None  # another condition names the array, so it has no carrier
-        return NumberedForm(self._vocabulary, numbers + carriers, arrangement, constants)
+            if listed[pseudo_predicates[1]].attribute in [listed[number].attribute for number in numbers]:
+                return None  # another condition names the array, so it has no pseudo-predicate
+        return NumberedForm(self._vocabulary, numbers + pseudo_predicates, clause_plan, constants)
 
     def numbered(self, form: NormalForm, size_bytes: int) -> Form:
         """Return a form from another compiler as a numbered one, if it is an AND of atoms."""
         predicates = form.predicates
-        arrangement = self._arrangement(ATOM * len(predicates))
-        if arrangement is None or arrangement.clauses != form.clauses or size_bytes > KNOWN_SIZE_BYTES_MAX:
+        clause_plan = self._clause_plan(ATOM * len(predicates))
+        if clause_plan is None or clause_plan.clauses != form.clauses or size_bytes > KNOWN_SIZE_BYTES_MAX:
             return form
         if self._vocabulary.room <= 0:
             self._renew()
@@ -162,7 +162,7 @@ class ConditionCompiler:
         numbers = list(map(vocabulary.add, predicates))
         for new in vocabulary.predicates[count:]:
             vocabulary.room -= len(new.constants) // MEMBERS_PER_ENTRY
-        return NumberedForm(vocabulary, numbers, arrangement)
+        return NumberedForm(vocabulary, numbers, clause_plan)
 
     def _may_intersect(self, numbers: list[int]) -> bool:
         """Return whether an attribute has two ranges, which become one if it is unique."""

@@ -19,7 +19,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.checks.storage import CARRIERS
+from pubsub_cluster.language.checks.storage import PSEUDO_PREDICATES
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.dialects.patterns import lone_atom, translate_pattern
@@ -42,12 +42,12 @@ class _Wrapped(msgspec.Struct, forbid_unknown_fields=True, gc=False):
 
 
 class _Compound(NamedTuple):
-    """A member as a clause, with the carriers of its check apart."""
+    """A member as a clause, with the pseudo-predicates of its check apart."""
 
     attribute: str  # sorts among the other members as the names of its fields do
     predicates: tuple[Predicate, ...]
     negated: bytes  # 0 or 1 for each predicate
-    carriers: tuple[Predicate, ...]
+    pseudo_predicates: tuple[Predicate, ...]
 
 
 _POSITIVE: Final = [(tuple(range(0, 2 * count, 2)),) for count in range(MEMBERS_MAX + 1)]
@@ -119,13 +119,13 @@ class PatternCompiler:
         if len(self._compound) >= COMPOUND_KEPT_MAX:
             self._compound, self._shared = {}, {}
         if compound is not None:
-            attribute, predicates, negated, carriers = compound
+            attribute, predicates, negated, pseudo_predicates = compound
             share = self._shared.setdefault
             compound = _Compound(
                 attribute,
                 tuple(map(share, predicates, predicates)),
                 negated,
-                tuple(map(share, carriers, carriers)),
+                tuple(map(share, pseudo_predicates, pseudo_predicates)),
             )
         self._compound[pattern] = compound
         return compound
@@ -146,7 +146,7 @@ class PatternCompiler:
         predicates, clauses, _ = normalise(tree, self._schema, self._limits)
         if not clauses:
             return None
-        count = sum(predicate.text_operator not in CARRIERS for predicate in predicates)
+        count = sum(predicate.text_operator not in PSEUDO_PREDICATES for predicate in predicates)
         negated = bytes([literal & 1 for literal in clauses[0][:count]])
         attribute = key if pattern.endswith(b"]}") else f"{key}."
         return _Compound(attribute, predicates[:count], negated, predicates[count:])
@@ -154,17 +154,19 @@ class PatternCompiler:
 
 def _joined(members: list[Predicate | _Compound]) -> NormalForm | None:
     predicates: tuple[Predicate, ...] = ()
-    carriers: tuple[Predicate, ...] = ()
+    pseudo_predicates: tuple[Predicate, ...] = ()
     negated = b""
     for member in members:
         if isinstance(member, Predicate):
             predicates += (member,)
             negated += b"\0"
-        elif member.carriers and carriers:
+        elif member.pseudo_predicates and pseudo_predicates:
             return None
         else:
             predicates += member.predicates
             negated += member.negated
-            carriers += member.carriers
-    negated += b"\1" * len(carriers)
-    return NormalForm(predicates + carriers, (tuple(map(add, range(0, 2 * len(negated), 2), negated)),))
+            pseudo_predicates += member.pseudo_predicates
+    negated += b"\1" * len(pseudo_predicates)
+    return NormalForm(
+        predicates + pseudo_predicates, (tuple(map(add, range(0, 2 * len(negated), 2), negated)),)
+    )

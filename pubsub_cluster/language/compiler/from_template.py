@@ -5,10 +5,10 @@
 
 The constants of a search are its words, phrases and whole numbers.
 
-What is left is the rule's *skeleton*. When a skeleton has come several times, the parser reads it once more
-with stand-ins for the constants, so the grammar is defined only there. A wrong cut is harmless: a stand-in
-that does not come out of the parser as a constant prevents the template. All errors are left to the general
-compiler.
+What is left is the rule's *fingerprint*. When a fingerprint has come several times, the parser reads it once
+more with stand-ins for the constants, so the grammar is defined only there. A wrong cut is harmless: a
+stand-in that does not come out of the parser as a constant prevents the template. All errors are left to the
+general compiler.
 """
 
 import re
@@ -49,17 +49,17 @@ from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.text_lexer import NUMBER, number_of, unquoted
 
-SKELETONS_MAX = 1_024
+FINGERPRINTS_MAX = 1_024
 SIGHTINGS = 3
-"""A template costs as much as compiling two rules, so a skeleton must come this often to get one."""
+"""A template costs as much as compiling two rules, so a fingerprint must come this often to get one."""
 SIZE_MAX = 4_096
 """Characters of a text; keys, values and list members of the JSON form."""
 
-Skeleton = tuple[Any, ...]
-_Probe = Callable[[Skeleton, list[Any]], Expression]
+Fingerprint = tuple[Any, ...]
+_Probe = Callable[[Fingerprint, list[Any]], Expression]
 
 _STRING: Final = "|".join(rf"{q}[^{q}\\]*(?:(?:\\.|{q}{q})[^{q}\\]*)*{q}" for q in "\"'")
-# A number before a slash stays in the skeleton, because the parser refuses what looks like a date.
+# A number before a slash stays in the fingerprint, because the parser refuses what looks like a date.
 _SCALAR: Final = (
     rf"""{_STRING}|r"[^"]*"|r'[^']*'|{NUMBER}(?!/)|[0-9]+(?:\.[0-9]+)?(?=(?:km|mi|m)\s+(?i:of)\b)"""
 )
@@ -95,7 +95,9 @@ class TemplateCompiler:
         self._size_max = min(SIZE_MAX, limits.nodes_per_subscription_max // 2)
         nodes_max = limits.nodes_per_subscription_max - self._size_max
         self._probe_limits = replace(limits, nodes_per_subscription_max=nodes_max)
-        self._templates: dict[Skeleton, Template | int | None] = {}  # or how often the skeleton has come
+        self._templates: dict[
+            Fingerprint, Template | int | None
+        ] = {}  # or how often the fingerprint has come
         self._meanings: Meanings = {}
 
     def normal_form(self, given: Any) -> NormalForm | None:
@@ -126,32 +128,32 @@ class TemplateCompiler:
             return None
 
     def _of_json(self, obj: Any) -> NormalForm | None:
-        skeleton: list[Any] = []
+        fingerprint: list[Any] = []
         given: list[Any] = []
         try:
-            if _cut_json(obj, False, skeleton, given, self._size_max) < 0:
+            if _cut_json(obj, False, fingerprint, given, self._size_max) < 0:
                 return None
-            template = self._template(tuple(skeleton), self._json_probe)
+            template = self._template(tuple(fingerprint), self._json_probe)
             return template.normal_form(given) if isinstance(template, Template) else None
         except Unsuited, PubSubError, RecursionError:
             return None
 
-    def _template(self, skeleton: Skeleton, probe_of: _Probe) -> Template | int | None:
-        """Return a skeleton's template; a number if it has none yet, and None if it cannot have one."""
-        known = self._templates.get(skeleton, 0)
+    def _template(self, fingerprint: Fingerprint, probe_of: _Probe) -> Template | int | None:
+        """Return a fingerprint's template; a number if it has none yet, and None if it cannot have one."""
+        known = self._templates.get(fingerprint, 0)
         if not isinstance(known, int):
             return known
-        if not known and len(self._templates) >= SKELETONS_MAX:
+        if not known and len(self._templates) >= FINGERPRINTS_MAX:
             self._templates.clear()
-        known = self._templates[skeleton] = (
-            known + 1 if known + 1 < SIGHTINGS else self._made(skeleton, probe_of)
+        known = self._templates[fingerprint] = (
+            known + 1 if known + 1 < SIGHTINGS else self._made(fingerprint, probe_of)
         )
         return known
 
-    def _made(self, skeleton: Skeleton, probe_of: _Probe) -> Template | None:
+    def _made(self, fingerprint: Fingerprint, probe_of: _Probe) -> Template | None:
         stand_ins: list[Any] = []
         try:
-            probe = probe_of(skeleton, stand_ins)
+            probe = probe_of(fingerprint, stand_ins)
             if has_computed(probe) or any(
                 type(one) is Atom and one.operator in WORD_OPERATORS for one, _ in predicates_of(probe)
             ):
@@ -160,17 +162,19 @@ class TemplateCompiler:
             pass
         return None
 
-    def _text_probe(self, skeleton: Skeleton, stand_ins: list[Any]) -> Expression:
+    def _text_probe(self, fingerprint: Fingerprint, stand_ins: list[Any]) -> Expression:
         text = ""
-        for piece, kind in zip(*skeleton, strict=True):
+        for piece, kind in zip(*fingerprint, strict=True):
             text += piece
             if kind:
                 constant = stand_ins[-1] if kind == _AGAIN else _stand_in(kind, stand_ins)
                 text += f"({constant[0]!r})" if kind == "list" else repr(constant)
         return parse_text(text, self._schema, self._probe_limits)
 
-    def _json_probe(self, skeleton: Skeleton, stand_ins: list[Any]) -> Expression:
-        return expression_from_json(_joined_json(iter(skeleton), stand_ins, self._limits), self._probe_limits)
+    def _json_probe(self, fingerprint: Fingerprint, stand_ins: list[Any]) -> Expression:
+        return expression_from_json(
+            _joined_json(iter(fingerprint), stand_ins, self._limits), self._probe_limits
+        )
 
 
 def _with_repeated_phrases(
@@ -214,72 +218,72 @@ def _constant(lexeme: str, before: str = "") -> Any:
     return lexeme[2:-1] if first == "r" else number_of(lexeme, lexeme, 0)
 
 
-def _cut_json(obj: Any, is_constant: bool, skeleton: list[Any], given: list[Any], room: int) -> int:
-    """Append a value to `skeleton` in prefix order, and its constants to `given`; return the room left."""
+def _cut_json(obj: Any, is_constant: bool, fingerprint: list[Any], given: list[Any], room: int) -> int:
+    """Append a value to `fingerprint` in prefix order, and its constants to `given`; return the room left."""
     kind = type(obj)
     if room < 0:
         raise Unsuited
     if kind is dict:
         if obj.get("dialect") == "search" and len(obj) == 2:
-            return _cut_search(read_search(obj.get("filter")), skeleton, given, room)
-        skeleton += dict, len(obj)
+            return _cut_search(read_search(obj.get("filter")), fingerprint, given, room)
+        fingerprint += dict, len(obj)
         for key, value in obj.items():
             if type(key) is not str or key in _EXPANDING_KEYS:
                 raise Unsuited
             if key == "area":
-                skeleton += key, None, key
+                fingerprint += key, None, key
                 given.append(read_area(value, room))
                 room -= corner_count(given[-1])
             elif type(value) is str and key not in _CONSTANT_KEYS:  # the usual case, without a call
-                skeleton += key, str, value
+                fingerprint += key, str, value
                 room -= 1 + len(value)
             elif key in _CONSTANT_KEYS and (name := _JSON_KINDS.get(type(value))):
-                skeleton += key, None, name
+                fingerprint += key, None, name
                 given.append(value)
                 room -= 1 + len(key)
             elif key == "value" and type(value) is list and len(value) <= room:
                 if not _PLAIN.issuperset(map(type, value)):
                     raise Unsuited
-                skeleton += key, None, "list"
+                fingerprint += key, None, "list"
                 given.append(tuple(value))
                 room -= 1 + len(value)
             else:
-                skeleton.append(key)
-                room = _cut_json(value, key in _CONSTANT_KEYS, skeleton, given, room - len(key))
+                fingerprint.append(key)
+                room = _cut_json(value, key in _CONSTANT_KEYS, fingerprint, given, room - len(key))
     elif kind is list:
-        skeleton += list, len(obj)
+        fingerprint += list, len(obj)
         for value in obj:
-            room = _cut_json(value, is_constant, skeleton, given, room)
+            room = _cut_json(value, is_constant, fingerprint, given, room)
     elif is_constant and kind in _JSON_KINDS:
-        skeleton += None, _JSON_KINDS[kind]
+        fingerprint += None, _JSON_KINDS[kind]
         given.append(obj)
     elif kind in _PLAIN:
-        skeleton += kind, obj
+        fingerprint += kind, obj
         room -= len(obj) if kind is str else 0
     else:
         raise Unsuited
     return room - 1
 
 
-def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int) -> int:
+def _cut_search(search: Search, fingerprint: list[Any], given: list[Any], room: int) -> int:
     fields = search.fields or ("",)
     room -= len(search.text) * len(fields) + len("".join(fields)) + len(search.stemmed or "")
     if room < 0 or search.may_need_point:
         raise Unsuited
     if search.syntax == "full" or search.may_be_exact or search.may_have_number:
         query = _cut_query(query_of(search), given)
-        skeleton += Group, (query, search.fields, search.stemmed, search.ignore_accents, search.syntax)
+        fingerprint += Group, (query, search.fields, search.stemmed, search.ignore_accents, search.syntax)
         return room
     signs = []
     for group in term_groups(search.text):
         are_excluded, phrases, _ = zip(*group, strict=True)
         signs.append(are_excluded)
         given += phrases
-    skeleton += Search, (tuple(signs), search.fields, search.stemmed, search.ignore_accents, search.syntax)
+    fingerprint += Search, (tuple(signs), search.fields, search.stemmed, search.ignore_accents, search.syntax)
     return room
 
 
-def _cut_query(query: Query, given: list[Any]) -> Skeleton:
+def _cut_query(query: Query, given: list[Any]) -> Fingerprint:
     """Return a query without its patterns, and append these to `given` from left to right."""
     if isinstance(query, Words):
         given.append(whole_number(query.pattern) if query.is_number else query.pattern)
@@ -287,21 +291,21 @@ def _cut_query(query: Query, given: list[Any]) -> Skeleton:
     return query.operator, tuple([_cut_query(one, given) for one in query.operands])
 
 
-def _joined_query(skeleton: Skeleton, stand_ins: list[Any]) -> Query:
+def _joined_query(fingerprint: Fingerprint, stand_ins: list[Any]) -> Query:
     """Undo `_cut_query`, with stand-ins for the patterns."""
-    if len(skeleton) != len(Group._fields):
-        words = Words("", *skeleton)
+    if len(fingerprint) != len(Group._fields):
+        words = Words("", *fingerprint)
         return words._replace(pattern=str(_stand_in("whole" if words.is_number else "text", stand_ins)))
-    return Group(skeleton[0], tuple([_joined_query(one, stand_ins) for one in skeleton[1]]))
+    return Group(fingerprint[0], tuple([_joined_query(one, stand_ins) for one in fingerprint[1]]))
 
 
-def _joined_json(skeleton: Iterator[Any], stand_ins: list[Any], limits: Limits) -> Any:
+def _joined_json(fingerprint: Iterator[Any], stand_ins: list[Any], limits: Limits) -> Any:
     """Undo `_cut_json`, with stand-ins for the constants."""
-    kind, detail = next(skeleton), next(skeleton)
+    kind, detail = next(fingerprint), next(fingerprint)
     if kind is dict:
-        return {next(skeleton): _joined_json(skeleton, stand_ins, limits) for _ in range(detail)}
+        return {next(fingerprint): _joined_json(fingerprint, stand_ins, limits) for _ in range(detail)}
     if kind is list:
-        return [_joined_json(skeleton, stand_ins, limits) for _ in range(detail)]
+        return [_joined_json(fingerprint, stand_ins, limits) for _ in range(detail)]
     if kind is Search:
         signs, *options = detail
         text = text_of([(sign, _stand_in("text", stand_ins)) for sign in group] for group in signs)

@@ -1,6 +1,6 @@
 """Cuts the JSON form into conditions, and compiles those that are new.
 
-The spelling of a condition is its object without the outer braces. msgspec validates the usual ones.
+The source text of a condition is its object without the outer braces. msgspec validates the usual ones.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from msgspec.structs import astuple
 
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.language.compiler.any_parts import AnyParts
-from pubsub_cluster.language.compiler.arrangement import ATOM
 from pubsub_cluster.language.compiler.canonical import THRESHOLDS, threshold
 from pubsub_cluster.language.compiler.circle_parts import CircleParts
+from pubsub_cluster.language.compiler.clause_plan import ATOM
 from pubsub_cluster.language.compiler.parts import (
-    SPELLING_SIZE_MAX,
+    SOURCE_SIZE_MAX,
     Declined,
     Part,
-    Spellings,
+    PartCache,
     conjunction,
     disjunction,
     negation,
@@ -97,7 +97,7 @@ _decode_list: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 def json_conditions(data: bytes) -> list[bytes]:
-    """Return the spellings of the operands of a rule's outer AND; without one, that of the whole rule."""
+    """Return the source texts of the operands of a rule's outer AND; without one, that of the whole rule."""
     for head, between in _STYLES:
         if data.startswith(head) and data.endswith(b"}]}") and data.find(b"[{", len(head)) < 0:
             return data[len(head) : -3].split(between)
@@ -109,9 +109,9 @@ def json_conditions(data: bytes) -> list[bytes]:
 class JsonParts:
     """Compiles conditions in the JSON form; raises `Declined`, `CallerError` or an error of the decoder."""
 
-    def __init__(self, schema: Schema, limits: Limits, vocabulary: Vocabulary, spellings: Spellings) -> None:
+    def __init__(self, schema: Schema, limits: Limits, vocabulary: Vocabulary, part_cache: PartCache) -> None:
         self._schema, self._limits = schema, limits
-        self._vocabulary, self._spellings = vocabulary, spellings
+        self._vocabulary, self._part_cache = vocabulary, part_cache
         self._depth_max = DEPTH_MAX if limits.nesting_depth_max >= LEVELS_NEEDED else 0
         self._plain_size_bytes_max = min(limits.name_size_bytes_max, limits.string_size_bytes_max)
         self._searches: dict[tuple[Any, ...], SearchParts] = {}  # by their options
@@ -125,21 +125,21 @@ class JsonParts:
 
         return SqlParts(self._schema, self._limits, self._vocabulary)
 
-    def part(self, spelling: bytes, depth: int = 0) -> Part:
+    def part(self, source: bytes, depth: int = 0) -> Part:
         """Compile a new condition, which is `depth` levels below the outer AND."""
-        start = spelling[:6]
+        start = source[:6]
         if start == b'"diale':
-            text, _, options = spelling.removeprefix(_SEARCH_HEAD).partition(b'"')
+            text, _, options = source.removeprefix(_SEARCH_HEAD).partition(b'"')
             parts = self._spelled_searches.get(options) if text else None
-            return (parts and parts.plain(text.decode())) or self._filter(spelling, text, options)
+            return (parts and parts.plain(text.decode())) or self._filter(source, text, options)
         if start != b'"attr"':
-            if found := _connective(spelling):
-                return self._compound(spelling, found[1], spelling[found.end() :], depth + 1)
-            if not depth and spelling.find(b'"meters"') >= 0:
-                return self._circle(_decode_circle(b"{%b}" % spelling))
-        elif not depth and spelling.find(b'"where"') >= 0 and spelling.endswith(b"}"):
-            return self._quantified(spelling, _decode_any(b"{%b}" % spelling))
-        atom = self._atom(spelling)
+            if found := _connective(source):
+                return self._compound(source, found[1], source[found.end() :], depth + 1)
+            if not depth and source.find(b'"meters"') >= 0:
+                return self._circle(_decode_circle(b"{%b}" % source))
+        elif not depth and source.find(b'"where"') >= 0 and source.endswith(b"}"):
+            return self._quantified(source, _decode_any(b"{%b}" % source))
+        atom = self._atom(source)
         if (
             type(atom) is _PlainAtom
             and atom.operator in THRESHOLDS
@@ -147,36 +147,36 @@ class JsonParts:
             and self._schema.resolve(atom.attribute) is None
         ):  # most new atoms
             number = self._vocabulary.add(threshold(atom.attribute, atom.operator, atom.value))
-            return self._spellings.keep(spelling, Part(ATOM, (number,)))
-        return self._spellings.keep_atom(spelling, cast(Atom, atom), self._schema)
+            return self._part_cache.keep(source, Part(ATOM, (number,)))
+        return self._part_cache.keep_atom(source, cast(Atom, atom), self._schema)
 
-    def _atom(self, spelling: bytes) -> Atom | _PlainAtom:
-        if len(spelling) <= self._plain_size_bytes_max:
+    def _atom(self, source: bytes) -> Atom | _PlainAtom:
+        if len(source) <= self._plain_size_bytes_max:
             try:
-                plain = _decode_atom(b"{%b}" % spelling)
+                plain = _decode_atom(b"{%b}" % source)
             except msgspec.ValidationError:
                 pass
             else:
                 if plain.operator in (WITH_LIST if type(plain.value) is tuple else COMPARISONS):
                     return plain
-        return _parsed_atom(self._limits, spelling)
+        return _parsed_atom(self._limits, source)
 
-    def _compound(self, spelling: bytes, connective: bytes, body: bytes, depth: int) -> Part:
+    def _compound(self, source: bytes, connective: bytes, body: bytes, depth: int) -> Part:
         # A filter has levels that its size does not show, and an OR may join a search's word with another.
-        has_search = spelling.find(b'"diale') >= 0
+        has_search = source.find(b'"diale') >= 0
         if depth > self._depth_max or (has_search and connective == b"or"):
             raise Declined
         operands = [_without_braces(body)] if connective == b"not" else _operands(body)
-        parts = [self._spellings.part(one) or self.part(one, depth) for one in operands]
+        parts = [self._part_cache.part(one) or self.part(one, depth) for one in operands]
         if connective == b"not":
             part = negation(parts[0])
         else:
             part = conjunction(parts) if connective == b"and" else disjunction(parts, self._vocabulary)
-        return part if has_search else self._spellings.keep(spelling, part)
+        return part if has_search else self._part_cache.keep(source, part)
 
-    def _filter(self, spelling: bytes, text: bytes, options: bytes) -> Part:
+    def _filter(self, source: bytes, text: bytes, options: bytes) -> Part:
         """Compile a filter; `text` and `options` are its pieces if it is spelled like a built search."""
-        given = _decode_filter(b"{%b}" % spelling)
+        given = _decode_filter(b"{%b}" % source)
         if given.dialect != "search":
             if not self._depth_max or not isinstance(given.filter, str):
                 raise Declined
@@ -194,12 +194,12 @@ class JsonParts:
             self._vocabulary.room -= 1
         return parts.part(search)
 
-    def _quantified(self, spelling: bytes, given: _Any) -> Part:
+    def _quantified(self, source: bytes, given: _Any) -> Part:
         where = bytes(given.where)
         atoms = json_conditions(where)
         if len(atoms) == 1 and _connective(where, 1):  # an AND of one has another shape than its atom
             raise Declined
-        return self._any.part(spelling, given.attr, atoms)
+        return self._any.part(source, given.attr, atoms)
 
     def _circle(self, circle: _Circle) -> Part:
         parts = self._circles.get(circle.point)
@@ -211,22 +211,22 @@ class JsonParts:
 
 
 def _are_only_options(rest: bytes) -> bool:
-    """Return whether the rest of a search's spelling is short and surely has no second text or filter."""
-    return len(rest) <= SPELLING_SIZE_MAX and not _may_replace_text(rest)
+    """Return whether the rest of a search's source text is short and surely has no second text or filter."""
+    return len(rest) <= SOURCE_SIZE_MAX and not _may_replace_text(rest)
 
 
-def _parsed_atom(limits: Limits, spelling: bytes) -> Atom:
-    if _is_no_atom(spelling):
+def _parsed_atom(limits: Limits, source: bytes) -> Atom:
+    if _is_no_atom(source):
         raise Declined
-    obj = msgspec.json.decode(b"{%b}" % spelling)
+    obj = msgspec.json.decode(b"{%b}" % source)
     atom = expression_from_json(obj, limits) if "op" in obj else None
     if type(atom) is not Atom:
         raise Declined
     return atom
 
 
-def _tree_of(spelling: bytes, limits: Limits) -> Expression:
-    return expression_from_json(msgspec.json.decode(b"{%b}" % spelling), limits)
+def _tree_of(source: bytes, limits: Limits) -> Expression:
+    return expression_from_json(msgspec.json.decode(b"{%b}" % source), limits)
 
 
 def _operands(data: bytes) -> list[bytes]:

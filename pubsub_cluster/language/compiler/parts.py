@@ -11,15 +11,15 @@ from typing import Any
 
 import msgspec
 
-from pubsub_cluster.language.compiler.arrangement import AND, ATOM, DERIVED, END, NOT, OR
 from pubsub_cluster.language.compiler.canonical import Compound, Literal, canonical_literal
+from pubsub_cluster.language.compiler.clause_plan import AND, ATOM, DERIVED, END, NOT, OR
 from pubsub_cluster.language.compiler.normalise import in_any_of, phrase_test_of
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
 from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Computed, Expression, Not, Or
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.schema import Schema
 
-SPELLING_SIZE_MAX = 256
+SOURCE_SIZE_MAX = 256
 """The longest source text of a condition that is cached."""
 MEMBERS_PER_ENTRY = 4
 """So many members of a list take about the memory of a predicate."""
@@ -34,43 +34,43 @@ class Part(msgspec.Struct, gc=False):
 
     Attributes
     ----------
-    outline : str
-        See `arrangement`. It is `ATOM` only for an atom, because an OR joins the phrases of atoms only.
+    formula : str
+        See `clause_plan`. It is `ATOM` only for an atom, because an OR joins the phrases of atoms only.
     numbers : sequence of int
         Of its predicates in a vocabulary, from left to right.
     check : tuple or None
-        The exact test of a circle or an ANY is stored as pseudo-predicates, its *carriers*. This has the
-        vocabulary's numbers for those that describe the test, and the one that holds its constants.
+        The exact test of a circle or an ANY is stored as pseudo-predicates (`checks.storage`). This has
+        the vocabulary's numbers for those that describe the test, and the one that holds its constants.
     """
 
-    outline: str
+    formula: str
     numbers: Sequence[int]
     check: tuple[list[int], Predicate] | None = None
 
 
-class Spellings(dict[bytes | str, int | Part]):
+class PartCache(dict[bytes | str, int | Part]):
     """Conditions by their source text: bytes for the JSON form. Most are atoms, which are just a number."""
 
     def __init__(self, vocabulary: Vocabulary) -> None:
         self._vocabulary = vocabulary
 
-    def part(self, spelling: bytes | str) -> Part | None:
+    def part(self, source: bytes | str) -> Part | None:
         """Return a condition if it is known."""
-        known = self.get(spelling)
+        known = self.get(source)
         return Part(ATOM, (known,)) if isinstance(known, int) else known
 
-    def keep(self, spelling: bytes | str, part: Part) -> Part:
+    def keep(self, source: bytes | str, part: Part) -> Part:
         """Remember a condition unless it is long, and return it."""
-        if len(spelling) <= SPELLING_SIZE_MAX:
-            self[spelling] = part.numbers[0] if part.outline == ATOM else part
+        if len(source) <= SOURCE_SIZE_MAX:
+            self[source] = part.numbers[0] if part.formula == ATOM else part
         return part
 
-    def keep_atom(self, spelling: bytes | str, atom: Atom, schema: Schema) -> Part:
+    def keep_atom(self, source: bytes | str, atom: Atom, schema: Schema) -> Part:
         """Number and remember the meaning of an atom; raises `Declined` if it has none."""
-        return self.keep(spelling, self.of_tree(atom, schema, len(spelling)))
+        return self.keep(source, self.of_tree(atom, schema, len(source)))
 
     def of_tree(self, tree: Expression, schema: Schema, size: int) -> Part:
-        """Number the predicates of connectives over atoms, given the size of their spelling."""
+        """Number the predicates of connectives over atoms, given the size of their source text."""
         if isinstance(tree, Not):
             return negation(self.of_tree(tree.child, schema, size))
         if isinstance(tree, (And, Or)):
@@ -91,7 +91,7 @@ class Spellings(dict[bytes | str, int | Part]):
             raise Declined
         predicate, is_negated = literal
         vocabulary = self._vocabulary
-        vocabulary.room -= size // SPELLING_SIZE_MAX + len(predicate.constants) // MEMBERS_PER_ENTRY
+        vocabulary.room -= size // SOURCE_SIZE_MAX + len(predicate.constants) // MEMBERS_PER_ENTRY
         return Part(NOT + ATOM if is_negated else ATOM, (vocabulary.add(predicate),))
 
 
@@ -102,12 +102,12 @@ def negation(part: Part) -> Part:
 
 def conjunction(parts: Iterable[Part]) -> Part:
     """Return AND of some parts."""
-    outline = ""
+    formula = ""
     numbers: list[int] = []
     for part in parts:
-        outline += part.outline
+        formula += part.formula
         numbers += part.numbers
-    return Part(AND + ATOM + END if outline == ATOM else outline, numbers)
+    return Part(AND + ATOM + END if formula == ATOM else formula, numbers)
 
 
 def disjunction(parts: Iterable[Part], vocabulary: Vocabulary) -> Part:
@@ -115,24 +115,24 @@ def disjunction(parts: Iterable[Part], vocabulary: Vocabulary) -> Part:
     predicates = vocabulary.predicates
 
     def phrase_test(part: Part) -> Any:
-        if part.outline == ATOM:
+        if part.formula == ATOM:
             predicate = predicates[part.numbers[0]]
             if predicate.text_operator in WORD_OPERATORS and predicate.attribute is not None:
                 return phrase_test_of(predicate)
         return None
 
-    outline = ""
+    formula = ""
     numbers: list[int] = []
     for test, run in groupby(parts, phrase_test):
         if test is None:
             for part in run:
-                outline += _as_operand(part)
+                formula += _as_operand(part)
                 numbers += part.numbers
         else:
-            outline += DERIVED
+            formula += DERIVED
             numbers.append(vocabulary.add(in_any_of([predicates[part.numbers[0]] for part in run])))
-    return Part(outline if outline == DERIVED else OR + outline + END, numbers)
+    return Part(formula if formula == DERIVED else OR + formula + END, numbers)
 
 
 def _as_operand(part: Part) -> str:
-    return part.outline if part.outline in (ATOM, DERIVED) else AND + part.outline + END
+    return part.formula if part.formula in (ATOM, DERIVED) else AND + part.formula + END

@@ -7,8 +7,8 @@ import re
 from typing import Any, Final
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.compiler.arrangement import DERIVED, END, NOT, OR, SYNTAX
 from pubsub_cluster.language.compiler.canonical import with_phrase
+from pubsub_cluster.language.compiler.clause_plan import DERIVED, END, NOT, OR, SYNTAX
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.parts import Declined, Part, conjunction, disjunction, negation
 from pubsub_cluster.language.compiler.vocabulary import Vocabulary
@@ -62,49 +62,49 @@ class SearchParts:
         """Compile a text of plain words and exclusions, which need no escapes; return None for others."""
         if len(text) > TEXT_SIZE_MAX:
             return None
-        outline, numbers = "", list[int]()
+        formula, numbers = "", list[int]()
         for word in text.split(" "):
             number = self._numbers.get(word)
             if number is None:
                 if word[:1] == "-" and _is_exclusion(word):
-                    outline += NOT
+                    formula += NOT
                     word = word[1:]
                 if not _is_plain(word):
                     return None
                 if word.isdigit() and self._like.fields:
                     part = self._whole_numbers.get(word) or self._of_query(with_numbers(Words(word)), {})
                     self._whole_numbers[word] = part
-                    outline += part.outline
+                    formula += part.formula
                     numbers += part.numbers
                     continue
                 if (number := self._numbers.get(word)) is None:
                     predicate = with_phrase(self._plain_model, word)
                     number = self._numbers[word] = self._vocabulary.add(predicate)
-            outline += DERIVED
+            formula += DERIVED
             numbers.append(number)
-        return Part(outline, numbers)
+        return Part(formula, numbers)
 
     def _usual(self, search: Search) -> Part | None:
         """Compile the most common uses of the syntax, which then need neither the parser nor the linter."""
         if not _is_usual(search.text) or (search.syntax != "full" and "*" in search.text):
             return None
-        outline, closing, numbers = "", "", []
+        formula, closing, numbers = "", "", []
         for token in _tokens(search.text):
             if token == "-":
-                outline += NOT
+                formula += NOT
             elif token == "OR":
-                outline, closing = outline.removesuffix(DERIVED) + OR + DERIVED, END
+                formula, closing = formula.removesuffix(DERIVED) + OR + DERIVED, END
             else:
                 term = Words(token.strip('"'), None, search.has_exact_quotes and token[0] == '"')
                 numbers.append(self._number(term))
-                outline, closing = outline + DERIVED + closing, ""
-        return Part(outline, numbers)
+                formula, closing = formula + DERIVED + closing, ""
+        return Part(formula, numbers)
 
     def _parsed(self, search: Search) -> Part:
         if search.may_need_point:
             raise Declined
         part = self._of_query(query_of(search), {})
-        return Part(part.outline + SYNTAX, part.numbers)
+        return Part(part.formula + SYNTAX, part.numbers)
 
     def _of_query(self, query: Query, field_of: dict[str, str | None]) -> Part:
         """Compile a query; `field_of` has the patterns so far."""

@@ -5,11 +5,11 @@ from dataclasses import replace
 from typing import Final
 
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.compiler.arrangement import ATOM
+from pubsub_cluster.language.compiler.clause_plan import ATOM
 from pubsub_cluster.language.compiler.parts import (
     Declined,
     Part,
-    Spellings,
+    PartCache,
     conjunction,
 )
 from pubsub_cluster.language.compiler.text_parts import text_conditions
@@ -28,7 +28,7 @@ from pubsub_cluster.language.syntax.wellformed import check_atom, check_tree
 
 LEVELS_MAX = 16
 """Of one condition."""
-SPELLINGS_MAX = 65_536
+PART_CACHE_MAX = 65_536
 
 _NAME: Final = r"(?!(?i:and|or|not|between|in|like|escape|is|null|true|false)\b)[A-Za-z_]\w*"
 _STRING, _NUMBER = r"'[^']*'", r"(?:0|[1-9]\d{0,17})(?:\.\d{1,18})?"
@@ -49,30 +49,30 @@ class SqlParts:
     def __init__(self, schema: Schema, limits: Limits, vocabulary: Vocabulary) -> None:
         self._schema = schema
         self._limits = replace(limits, nesting_depth_max=LEVELS_MAX)
-        self._spellings = Spellings(vocabulary)  # apart, because the text form reads some differently
+        self._part_cache = PartCache(vocabulary)  # apart, because the text form reads some differently
 
     def part(self, selector: str) -> Part:
         """Compile a selector."""
-        spellings = self._spellings
-        if len(spellings) >= SPELLINGS_MAX:
-            spellings.clear()
-        outline = ""
+        part_cache = self._part_cache
+        if len(part_cache) >= PART_CACHE_MAX:
+            part_cache.clear()
+        formula = ""
         numbers: list[int] = []
-        for spelling in selector.split(" AND ") if " OR " in selector else text_conditions(selector):
-            known = spellings.get(spelling)
+        for source in selector.split(" AND ") if " OR " in selector else text_conditions(selector):
+            known = part_cache.get(source)
             if isinstance(known, int):
-                outline += ATOM
+                formula += ATOM
                 numbers.append(known)
-            elif part := known or self._plain_atom(spelling):
-                outline += part.outline
+            elif part := known or self._plain_atom(source):
+                formula += part.formula
                 numbers += part.numbers
             else:
                 return self._tokenised(selector)
-        return Part(outline, numbers)
+        return Part(formula, numbers)
 
-    def _plain_atom(self, spelling: str) -> Part | None:
+    def _plain_atom(self, source: str) -> Part | None:
         """Compile the usual comparisons and lists without the parser."""
-        if (found := _plain(spelling)) is None:
+        if (found := _plain(source)) is None:
             return None
         name, sign, value, members = found.groups()
         if sign:
@@ -80,28 +80,31 @@ class SqlParts:
         else:
             atom = Atom(name, Operator.IN, tuple(map(_constant, _members(members))))
         check_atom(atom, self._limits)
-        return self._spellings.keep_atom(spelling, as_in_sql(atom), self._schema)
+        return self._part_cache.keep_atom(source, as_in_sql(atom), self._schema)
 
     def _tokenised(self, selector: str) -> Part:
-        spellings, keep = self._spellings, self._spellings.keep
+        part_cache, keep = self._part_cache, self._part_cache.keep
         operands = _operands(selector)
         if operands is None:  # it would mean something else beside an AND, so it is not remembered
             return self._parsed(selector)
         return conjunction(
-            [spellings.part(one) or self._plain_atom(one) or keep(one, self._parsed(one)) for one in operands]
+            [
+                part_cache.part(one) or self._plain_atom(one) or keep(one, self._parsed(one))
+                for one in operands
+            ]
         )
 
-    def _parsed(self, spelling: str) -> Part:
-        tree = translate_selector(spelling, self._limits)
-        if check_tree(tree, self._limits) > len(spelling):  # the rule's size must bound its nodes
+    def _parsed(self, source: str) -> Part:
+        tree = translate_selector(source, self._limits)
+        if check_tree(tree, self._limits) > len(source):  # the rule's size must bound its nodes
             raise Declined
         if any(isinstance(one, Atom) and one.other for one, _ in predicates_of(tree)):
             raise Declined
-        return self._spellings.of_tree(tree, self._schema, len(spelling))
+        return self._part_cache.of_tree(tree, self._schema, len(source))
 
 
 def _operands(selector: str) -> list[str] | None:
-    """Return the spellings of the operands of the outer AND; None for an outer OR."""
+    """Return the source texts of the operands of the outer AND; None for an outer OR."""
     if "--" in selector or "/*" in selector:  # a comment
         raise Declined
     operands, start, depth, has_or, is_between = [], 0, 0, False, False

@@ -14,12 +14,12 @@ from typing import Any, NamedTuple, assert_never, cast
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.checks.storage import (
-    CARRIERS,
     CONSTANTS,
+    PSEUDO_PREDICATES,
     names_read,
     shape_and_constants,
     typed_constants,
-    with_carriers,
+    with_pseudo_predicates,
 )
 from pubsub_cluster.language.compiler.canonical import (
     Compound,
@@ -63,7 +63,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.wellformed import check_atom, check_circle, checked_constant, common_type
 
 VARIANTS_MAX = 64
-"""Arrangements of clauses, and shapes of the check, that one template keeps."""
+"""Clause plans of clauses, and shapes of the check, that one template keeps."""
 MEANINGS_MAX, MEANING_SIZE_MAX = 16_384, 256
 """Atoms that all templates together keep, and the characters of their constant."""
 _PLAIN_OPERATORS = COMPARISONS | {Operator.BETWEEN}
@@ -155,7 +155,7 @@ class Template:
         self._has_check = has_computed(probe)
         if self._unused:
             raise Unsuited
-        self._arrangements: dict[tuple[int | bytes, ...], tuple[list[int], NormalForm]] = {}
+        self._clause_plans: dict[tuple[int | bytes, ...], tuple[list[int], NormalForm]] = {}
         self._shapes: dict[tuple[bytes, ...], tuple[bytes, list[str | None]]] = {}
         self._ranges: dict[tuple[Any, ...], tuple[Expression, bytes]] = {}
 
@@ -258,22 +258,22 @@ class Template:
     def _arranged(
         self, leaves: list[Literal | None], checked: list[_Meaning], constants: list[Any]
     ) -> NormalForm:
-        """Return the form. Its clauses and carriers depend only on the shapes and on equal leaves."""
+        """Return the form. Its clauses and pseudo-predicates depend only on shapes and equal leaves."""
         found: dict[Predicate, int] = {}
         key: list[int | bytes] = [
             FALSE_NODE if one is None else 2 * found.setdefault(one[0], len(found)) + one[1] for one in leaves
         ]
         key += map(_shape_of, checked)
-        if (known := self._arrangements.get(tuple(key))) is None:
+        if (known := self._clause_plans.get(tuple(key))) is None:
             necessary = normalise_literals(self._necessary, leaves, self._schema, self._limits)
             form = self._with_check(necessary, checked, constants)
-            if len(self._arrangements) < VARIANTS_MAX:
-                self._arrangements[tuple(key)] = [found[one] for one in necessary.predicates], form
+            if len(self._clause_plans) < VARIANTS_MAX:
+                self._clause_plans[tuple(key)] = [found[one] for one in necessary.predicates], form
             return form
         used, (earlier, clauses, program) = known
         predicates = [*map(list(found).__getitem__, used), *earlier[len(used) :]]
         if len(predicates) > len(used):
-            at = len(used) + CARRIERS.index(CONSTANTS)
+            at = len(used) + PSEUDO_PREDICATES.index(CONSTANTS)
             predicates[at] = with_members(predicates[at], typed_constants(constants))
         return _new_form((tuple(predicates), clauses, program))
 
@@ -281,7 +281,7 @@ class Template:
         if not self._has_check or necessary.clauses == ():
             return necessary
         shape, names = self._shape(checked)
-        return with_carriers(necessary, shape, constants, names)
+        return with_pseudo_predicates(necessary, shape, constants, names)
 
     def _shape(self, meanings: list[_Meaning]) -> tuple[bytes, list[str | None]]:
         """Return the check's shape and names. Constants can change them: ``BETWEEN 1 AND 1`` is ``= 1``."""

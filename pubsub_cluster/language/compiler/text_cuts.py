@@ -3,7 +3,7 @@
 One regular expression cuts a text into predicates and the connectives between them::
 
     level = "warn" AND NOT (region IN ("a", "b") OR load > 3)
-    --------------          --------------------    --------      three spellings
+    --------------          --------------------    --------      three source texts
 
 The connectives alone are the text's *shape*. The parser reads each shape and each attribute name once, so
 precedence, nesting limits and the rules for names are defined only there. This module raises no error: for a
@@ -22,7 +22,7 @@ from typing import Final, NamedTuple, cast
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.compiler.arrangement import AND, ATOM, END, NOT, OR
+from pubsub_cluster.language.compiler.clause_plan import AND, ATOM, END, NOT, OR
 from pubsub_cluster.language.expression import (
     And,
     Atom,
@@ -90,7 +90,7 @@ class Shape(NamedTuple):
     """The connectives of a text; the value of each atom in `tree` is the index of a predicate."""
 
     tree: Expression
-    outline: str  # see `arrangement`
+    formula: str  # see `clause_plan`
     is_operand: bool  # an AND beside it would take all of it, within the limit on nesting
 
 
@@ -111,21 +111,21 @@ class TextCutter:
         # A text may be tried as a condition just before it is read as a whole.
         self.cut = lru_cache(1)(partial(_cut, limits, self._shape))
 
-    def usual_atom(self, spelling: str) -> Atom | None:
+    def usual_atom(self, source: str) -> Atom | None:
         """Return one predicate; None if it is wrong or unusual."""
         try:
-            return self.atom(spelling)
+            return self.atom(source)
         except PubSubError:
             return None
 
-    def atom(self, spelling: str) -> Atom | None:
+    def atom(self, source: str) -> Atom | None:
         """Return one predicate; None if it is unusual. Raises `CallerError` if it is not well formed."""
-        if (atom := self._atom(spelling)) is not None:
+        if (atom := self._atom(source)) is not None:
             check_atom(atom, self._limits)
         return atom
 
-    def _atom(self, spelling: str) -> Atom | None:
-        parts = _parts(spelling)
+    def _atom(self, source: str) -> Atom | None:
+        parts = _parts(source)
         if parts is None:
             return None
         leading, existing, name, numeric, *rest = parts.groups()
@@ -134,7 +134,7 @@ class TextCutter:
             atom = (
                 None
                 if other or trailing or modifiers
-                else self._atom(f"{numeric} {spelling[parts.end(4) + 1 :]}")
+                else self._atom(f"{numeric} {source[parts.end(4) + 1 :]}")
             )
             return atom and replace(atom, reading=Reading.NUMBER)
         name = name or existing
@@ -149,7 +149,7 @@ class TextCutter:
         operator = _OPERATORS[" ".join((test or member or leading or trailing).lower().split())]
         if (
             _is_doubtful(values) if values else value and value[0] == "0" and value.isdigit()
-        ) and number_mistake(spelling):
+        ) and number_mistake(source):
             return None  # the linter reads the text only of rules that take the general path
         constants = _members(values) if operator in WITH_LIST else _constant(value) if value else None
         if modifiers:
@@ -160,19 +160,19 @@ class TextCutter:
 def _cut(
     limits: Limits, shape_of: Callable[[str], Shape | None], text: str
 ) -> tuple[Shape, tuple[str, ...]] | None:
-    """Return the shape of a text and the spellings of its predicates; None: use the parser."""
+    """Return the shape of a text and the source texts of its predicates; None: use the parser."""
     # Every node takes a character at least, so a text of this size cannot have too many.
     if not 0 < len(text) <= limits.nodes_per_subscription_max:
         return None
-    connectives, spellings, rests = zip(*_pieces(text), strict=True)
+    connectives, part_cache, rests = zip(*_pieces(text), strict=True)
     rest = rests[-1]
     if rest:
         if rest.replace(")", "").strip():
             return None
-        connectives, spellings = connectives[:-1], spellings[:-1]
+        connectives, part_cache = connectives[:-1], part_cache[:-1]
     template = "{}".join((*connectives, rest))
     shape = shape_of(template) if len(template) <= KEY_SIZE_MAX else None
-    return None if shape is None else (shape, spellings)
+    return None if shape is None else (shape, part_cache)
 
 
 def _shape(limits: Limits, template: str) -> Shape | None:
@@ -181,15 +181,15 @@ def _shape(limits: Limits, template: str) -> Shape | None:
         tree = parse_text(text, limits=limits)
     except PubSubError:
         return None
-    return Shape(tree, _outline(tree), _is_operand(text, limits))
+    return Shape(tree, _formula(tree), _is_operand(text, limits))
 
 
-def _outline(tree: Expression) -> str:
+def _formula(tree: Expression) -> str:
     if isinstance(tree, Not):
-        return NOT + AND + _outline(tree.child) + END
+        return NOT + AND + _formula(tree.child) + END
     if isinstance(tree, Or):
-        return OR + "".join([AND + _outline(child) + END for child in tree.children]) + END
-    return "".join(map(_outline, tree.children)) if isinstance(tree, And) else ATOM
+        return OR + "".join([AND + _formula(child) + END for child in tree.children]) + END
+    return "".join(map(_formula, tree.children)) if isinstance(tree, And) else ATOM
 
 
 def _is_operand(text: str, limits: Limits) -> bool:

@@ -12,14 +12,14 @@ from typing import Final, cast
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.any_parts import AnyParts
-from pubsub_cluster.language.compiler.arrangement import ATOM
 from pubsub_cluster.language.compiler.canonical import NUMERIC, TEXT, interval, threshold, with_phrase
 from pubsub_cluster.language.compiler.circle_parts import CircleParts
+from pubsub_cluster.language.compiler.clause_plan import ATOM
 from pubsub_cluster.language.compiler.parts import (
-    SPELLING_SIZE_MAX,
+    SOURCE_SIZE_MAX,
     Declined,
     Part,
-    Spellings,
+    PartCache,
     conjunction,
     disjunction,
     negation,
@@ -54,7 +54,7 @@ _first_phrase: Final = re.compile(r""" WORDS ('\w[\w ]*'|"\w[\w ]*")""").search
 
 
 def text_conditions(text: str) -> list[str]:
-    """Return the likely spellings of a rule's conditions; raises `Declined` for an outer OR."""
+    """Return the likely source texts of a rule's conditions; raises `Declined` for an outer OR."""
     if " OR " in text and "(" not in text:
         raise Declined
     pieces = text.split(" AND ")
@@ -74,9 +74,9 @@ def text_conditions(text: str) -> list[str]:
 class TextParts:
     """Compiles conditions in the text form; raises `Declined` or `CallerError`."""
 
-    def __init__(self, schema: Schema, limits: Limits, vocabulary: Vocabulary, spellings: Spellings) -> None:
+    def __init__(self, schema: Schema, limits: Limits, vocabulary: Vocabulary, part_cache: PartCache) -> None:
         self._schema, self._limits = schema, limits
-        self._vocabulary, self._spellings = vocabulary, spellings
+        self._vocabulary, self._part_cache = vocabulary, part_cache
         self._cutter = TextCutter(schema, limits)
         self._circles: dict[str, CircleParts] = {}  # by the text of their point
         atom_of = TextCutter(EMPTY_SCHEMA, limits).atom  # the schema has other names than those inside ANY
@@ -84,21 +84,21 @@ class TextParts:
             schema, limits, vocabulary, atom_of, lambda text, within: parse_text(text, schema, within)
         )
         self._models: dict[tuple[str, ...], Part] = {}  # conditions with one phrase, by the text around it
-        self._ranged: dict[str, str] = {}  # the undeclared attributes that have had a range, by spelling
-        self._phrased_size_max = min(SPELLING_SIZE_MAX, limits.string_size_bytes_max // 4)  # as UTF-8
+        self._ranged: dict[str, str] = {}  # the undeclared attributes that have had a range, as written
+        self._phrased_size_max = min(SOURCE_SIZE_MAX, limits.string_size_bytes_max // 4)  # as UTF-8
 
-    def part(self, spelling: str) -> Part:
+    def part(self, source: str) -> Part:
         """Compile a new condition. It is declined unless it means the same between two ANDs."""
-        if found := _range(spelling):
-            return self._range(spelling, *found.groups())
-        if found := _circle(spelling):
+        if found := _range(source):
+            return self._range(source, *found.groups())
+        if found := _circle(source):
             return self._circle(*found.groups())
-        if found := _any(spelling):
-            return self._any.part(spelling, found[1], text_conditions(found[2]))
-        found = _first_phrase(spelling)
-        if found and len(spelling) <= self._phrased_size_max and "`" not in spelling:
-            return self._with_phrase(spelling, found[0], found[1][1:-1])
-        return self._operand(spelling)
+        if found := _any(source):
+            return self._any.part(source, found[1], text_conditions(found[2]))
+        found = _first_phrase(source)
+        if found and len(source) <= self._phrased_size_max and "`" not in source:
+            return self._with_phrase(source, found[0], found[1][1:-1])
+        return self._operand(source)
 
     def whole(self, text: str) -> Part:
         """Compile any connectives over atoms."""
@@ -107,35 +107,35 @@ class TextParts:
             raise Declined
         return self._of_shape(text, *found)
 
-    def _operand(self, spelling: str) -> Part:
-        if atom := self._cutter.usual_atom(spelling):
-            return self._spellings.keep_atom(spelling, atom, self._schema)
+    def _operand(self, source: str) -> Part:
+        if atom := self._cutter.usual_atom(source):
+            return self._part_cache.keep_atom(source, atom, self._schema)
         # Other texts were mostly split in a wrong place, and are cut once as a whole.
-        is_promising = spelling.startswith(("(", "NOT ")) and spelling.count("(") == spelling.count(")")
-        found = self._cutter.cut(spelling) if is_promising else None
+        is_promising = source.startswith(("(", "NOT ")) and source.count("(") == source.count(")")
+        found = self._cutter.cut(source) if is_promising else None
         if found is None or not found[0].is_operand:
             raise Declined
-        return self._spellings.keep(spelling, self._of_shape(spelling, *found))
+        return self._part_cache.keep(source, self._of_shape(source, *found))
 
     def _of_shape(self, text: str, shape: Shape, atoms: Sequence[str]) -> Part:
         if "words" in text.lower():  # an OR joins its phrases
             return self._of_tree(shape.tree, atoms)
         numbers = []
         for atom in atoms:
-            known = self._spellings.get(atom)
+            known = self._part_cache.get(atom)
             if not isinstance(known, int):
-                if (part := self._atom(atom)).outline != ATOM:
+                if (part := self._atom(atom)).formula != ATOM:
                     return self._of_tree(shape.tree, atoms)
                 known = part.numbers[0]
             numbers.append(known)
-        return Part(shape.outline, numbers)
+        return Part(shape.formula, numbers)
 
-    def _atom(self, spelling: str) -> Part:
-        if known := self._spellings.part(spelling):
+    def _atom(self, source: str) -> Part:
+        if known := self._part_cache.part(source):
             return known
-        if (atom := self._cutter.usual_atom(spelling)) is None:
+        if (atom := self._cutter.usual_atom(source)) is None:
             raise Declined
-        return self._spellings.keep_atom(spelling, atom, self._schema)
+        return self._part_cache.keep_atom(source, atom, self._schema)
 
     def _of_tree(self, tree: Expression, atoms: Sequence[str]) -> Part:
         if isinstance(tree, Atom):
@@ -145,7 +145,7 @@ class TextParts:
         parts = [self._of_tree(child, atoms) for child in cast("And | Or", tree).children]
         return conjunction(parts) if isinstance(tree, And) else disjunction(parts, self._vocabulary)
 
-    def _range(self, spelling: str, name: str, lo: str, hi: str, sign: str | None, bound: str) -> Part:
+    def _range(self, source: str, name: str, lo: str, hi: str, sign: str | None, bound: str) -> Part:
         """Make the predicate without an atom, if the attribute's name has been checked before."""
         vocabulary, attribute = self._vocabulary, self._ranged.get(name)
         if attribute is not None and sign:
@@ -156,21 +156,21 @@ class TextParts:
                 vocabulary.room -= RARE_ROOM
                 return Part(ATOM, (vocabulary.add(predicate),))
         else:
-            part = self._operand(spelling)
+            part = self._operand(source)
             first = vocabulary.predicates[part.numbers[0]]
-            is_plain = part.outline == ATOM and first.value_kind is NUMERIC and first.attribute is not None
+            is_plain = part.formula == ATOM and first.value_kind is NUMERIC and first.attribute is not None
             if is_plain and self._schema.resolve(cast(str, first.attribute)) is None:
                 self._ranged[name] = cast(str, first.attribute)
             return part
-        return self._spellings.keep(spelling, Part(ATOM, (vocabulary.add(predicate),)))
+        return self._part_cache.keep(source, Part(ATOM, (vocabulary.add(predicate),)))
 
-    def _with_phrase(self, spelling: str, written: str, phrase: str) -> Part:
+    def _with_phrase(self, source: str, written: str, phrase: str) -> Part:
         """Copy the predicate of a condition that differs only in its phrase, as a site's searches do."""
-        around, predicates = tuple(spelling.split(written)), self._vocabulary.predicates
+        around, predicates = tuple(source.split(written)), self._vocabulary.predicates
         if model := self._models.get(around):
             number = self._vocabulary.add(with_phrase(predicates[model.numbers[0]], phrase))
-            return self._spellings.keep(spelling, Part(model.outline, (number,)))
-        part = self._operand(spelling)
+            return self._part_cache.keep(source, Part(model.formula, (number,)))
+        part = self._operand(source)
         first = predicates[part.numbers[0]]
         if (
             len(part.numbers) == 1

@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.language.compiler.arrangement import Arrangement
+from pubsub_cluster.language.compiler.clause_plan import ClausePlan
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 
 PREDICATES_MAX = 65_536
@@ -70,26 +70,27 @@ class NumberedForm(msgspec.Struct, frozen=True, gc=False):
     ----------
     vocabulary : Vocabulary
     numbers : list of int
-        The numbers of all predicates except `carrier`: distinct, in order of first use, and never empty.
-    arrangement : Arrangement
-    carrier : Predicate or None
+        The numbers of all predicates except `pseudo_predicate`: distinct, in order of first use, and never
+        empty.
+    clause_plan : Clause plan
+    pseudo_predicate : Predicate or None
         Has the constants of its check. These hardly repeat, and would only fill the vocabulary.
-    stored_carrier : tuple or None
-        A catalogue's numbering and the carrier's literal in it, if that was stored ahead of the row.
+    stored_pseudo_predicate : tuple or None
+        A catalogue's numbering and the pseudo-predicate's literal in it, if that was stored ahead of the row.
     """
 
     vocabulary: Vocabulary
     numbers: list[int]
-    arrangement: Arrangement
-    carrier: Predicate | None = None
-    stored_carrier: tuple[object, int] | None = None
+    clause_plan: ClausePlan
+    pseudo_predicate: Predicate | None = None
+    stored_pseudo_predicate: tuple[object, int] | None = None
 
     def normal_form(self) -> NormalForm:
         """Return the equivalent `NormalForm`."""
         predicates = list(map(self.vocabulary.predicates.__getitem__, self.numbers))
-        if self.carrier is not None:
-            predicates.insert(self.arrangement.carrier_at, self.carrier)
-        return NormalForm(tuple(predicates), self.arrangement.clauses, self.arrangement.program)
+        if self.pseudo_predicate is not None:
+            predicates.insert(self.clause_plan.pseudo_predicate_at, self.pseudo_predicate)
+        return NormalForm(tuple(predicates), self.clause_plan.clauses, self.clause_plan.program)
 
 
 Form: TypeAlias = NormalForm | NumberedForm

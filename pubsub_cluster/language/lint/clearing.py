@@ -69,7 +69,7 @@ def implies(condition: NormalForm, rule: NormalForm) -> bool:
 
 
 def _check_follows(given: Expression | None, wanted: Expression | None) -> bool:
-    """Compare the checks themselves: as ranges, their carriers all look alike."""
+    """Compare the checks themselves: as ranges, their pseudo-predicates all look alike."""
     if wanted is None or given == wanted:
         return True
     if given is None:

@@ -63,7 +63,7 @@ AREAS_MAX = 128
 SPANS_MAX = 4_096  # cached; a span is larger than its predicate
 CLEAN_MAX, CLEAN_FORMS_MAX = 16_384, 1_024
 CLEAN_SIZE_BYTES_MAX = 1_024
-OUTLINES_MAX = 256
+SHAPES_MAX = 256
 
 type _Subject = str | bytes | int | None
 """What predicates must share to contradict each other: a range's attribute, or a phrase.
@@ -105,7 +105,7 @@ class Linter:
         self._clean_names: set[str | None] = set()  # attributes whose ranges of numbers have no finding
         self._clean: set[Predicate] = set()
         self._clean_forms: dict[bytes, NormalForm] = {}  # by expression; identical rules share one object
-        self._outline = lru_cache(OUTLINES_MAX)(_outline)
+        self._element_atoms = lru_cache(SHAPES_MAX)(_element_atoms)
 
     def check(
         self,
@@ -144,7 +144,7 @@ class Linter:
         found: Sequence[Finding] = ()
         if isinstance(form, NumberedForm):
             found = self._of_numbered(form, expression)
-            if form.arrangement.has_syntax:
+            if form.clause_plan.has_syntax:
                 found = _with_searches(found, expression)
         elif self._clean_forms.get(expression) is not form:
             found = _with_cost(_first(self._of_normal_form(form, expression), expression), form, expression)
@@ -226,7 +226,7 @@ class Linter:
     def _of_numbered(self, form: NumberedForm, expression: bytes) -> Sequence[Finding]:
         """Return what the normal form would get, which is made only if the numbers leave a doubt."""
         self._follow(form.vocabulary)
-        numbers, arrangement = form.numbers, form.arrangement
+        numbers, clause_plan = form.numbers, form.clause_plan
         subjects = set(map(self._subjects.__getitem__, numbers))
         if None in subjects:
             self._check_new(form.vocabulary, numbers)
@@ -235,27 +235,27 @@ class Linter:
         found: Sequence[Finding] = ()
         if None in subjects and self._is_simple_conjunction(form):
             found = _first(self._of_conjunction(form, expression), expression)
-        elif None in subjects or (has_repeats and arrangement.has_negation and bytes in map(type, subjects)):
+        elif None in subjects or (has_repeats and clause_plan.has_negation and bytes in map(type, subjects)):
             found = _first(self._of_normal_form(form.normal_form(), expression), expression)
-        elif has_repeats and form.carrier is None:
+        elif has_repeats and form.pseudo_predicate is None:
             found = self._contradictions(form)
-        if arrangement.always_at >= 0 and numbers[arrangement.always_at] not in self._weak:
+        if clause_plan.always_at >= 0 and numbers[clause_plan.always_at] not in self._weak:
             return found
-        for required in arrangement.required or [[]]:
+        for required in clause_plan.required or [[]]:
             if self._weak.issuperset(map(numbers.__getitem__, required)):
                 return _with_cost(found, form.normal_form(), expression)
         return found
 
     def _is_simple_conjunction(self, form: NumberedForm) -> bool:
         """Return whether the rule is just its predicates, so that its normal form need not be made."""
-        if not form.arrangement.is_plain:
+        if not form.clause_plan.is_plain:
             return False
         names = {form.vocabulary.predicates[number].attribute for number in form.numbers}
         return not self.schema.has_unique or len(names) == len(form.numbers)
 
     def _contradictions(self, form: NumberedForm) -> Sequence[Finding]:
         finding = None
-        for required in form.arrangement.required:
+        for required in form.clause_plan.required:
             finding = rules.contradiction(map(self._span, map(form.numbers.__getitem__, required)))
             if finding is None:  # one satisfiable clause is enough
                 break
@@ -267,7 +267,7 @@ class Linter:
     def _has_suspect(self, predicates: Sequence[Predicate], expression: bytes) -> bool:
         for predicate in filterfalse(self._clean.__contains__, predicates):
             if predicate.text_operator == CONSTANTS:
-                continue  # each rule has its own, which is suspect only if the carrier of the shape is
+                continue  # each rule has its own, which is suspect only if its shape is
             if self._is_suspect(predicate):
                 return True
             if len(self._clean) < CLEAN_MAX and _is_small(expression):
@@ -323,9 +323,9 @@ class Linter:
         yield finding
 
     def _of_check(self, form: NormalForm, expression: bytes) -> _Found:
-        carriers = {one.text_operator: one for one in form.predicates}
-        atoms, may_repeat_scope = self._outline(carriers[SHAPE])
-        constants = constants_of(carriers[CONSTANTS])
+        pseudo_predicates = {one.text_operator: one for one in form.predicates}
+        atoms, may_repeat_scope = self._element_atoms(pseudo_predicates[SHAPE])
+        constants = constants_of(pseudo_predicates[CONSTANTS])
         atoms = [atom for atom in atoms if not self._is_harmless(atom, constants)]
         if atoms and (suspects := list(filter(self._is_suspect, _element_predicates(atoms, constants)))):
             yield from self._of_predicates(suspects, expression)
@@ -341,7 +341,7 @@ class Linter:
                 yield mistake
 
     def _is_harmless(self, atom: Atom, constants: list[Any]) -> bool:
-        """Return whether an atom of an outline is one of the usual ones that need not be compiled again."""
+        """Return whether an atom inside ANY or ALL is a usual one that need not be compiled again."""
         return type(atom.value) is int and rules.is_harmless(atom, constants[atom.value], self.schema)
 
     def _of_predicates(self, suspects: list[Predicate], expression: bytes) -> _Found:
@@ -384,12 +384,12 @@ def _with_searches(found: Sequence[Finding], expression: bytes) -> Sequence[Find
 
 
 def _of_areas(form: NormalForm) -> Iterator[Finding]:
-    carrier = next(one for one in form.predicates if one.text_operator == CONSTANTS)
-    for area in islice(filter(is_area, constants_of(carrier)), AREAS_MAX):
+    pseudo_predicate = next(one for one in form.predicates if one.text_operator == CONSTANTS)
+    for area in islice(filter(is_area, constants_of(pseudo_predicate)), AREAS_MAX):
         yield from area_findings(area)
 
 
-def _outline(shape: Predicate) -> tuple[list[Atom], bool]:
+def _element_atoms(shape: Predicate) -> tuple[list[Atom], bool]:
     """Return the atoms inside ANY and ALL, with positions for constants, and whether a scope is repeated."""
     check = expression_of_shape(shape, count().__next__)
     atoms = [
@@ -401,13 +401,13 @@ def _outline(shape: Predicate) -> tuple[list[Atom], bool]:
     return atoms, any(rules.scope_mistakes(check, ""))
 
 
-def _element_predicates(outline: list[Atom], constants: list[Any]) -> Iterator[Predicate]:
+def _element_predicates(atoms: list[Atom], constants: list[Any]) -> Iterator[Predicate]:
     """Yield the predicates inside ANY and ALL; a normal form lists only those that can be indexed."""
 
     def constant(at: Any) -> Any:
         return None if at is None else tuple(map(constant, at)) if type(at) is tuple else constants[at]
 
-    for one in outline:
+    for one in atoms:
         atom = with_constants(one, constant(one.value), constant(one.lo), constant(one.hi))
         if atom.operator in TEXT_OPERATORS:  # `canonical_literal` would compile the pattern again
             pattern = ((ValueKind.TEXT, str(atom.value).encode()),)

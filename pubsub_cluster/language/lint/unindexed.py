@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple, assert_never, cast
 
 from pubsub_cluster.language.checks.parts import indexed_threshold_of
-from pubsub_cluster.language.checks.storage import CARRIERS, SHAPE, expression_of_shape
+from pubsub_cluster.language.checks.storage import PSEUDO_PREDICATES, SHAPE, expression_of_shape
 from pubsub_cluster.language.expression import (
     COMPARISONS,
     And,
@@ -194,7 +194,7 @@ def _of_program(program: Sequence[int], of_literal: Callable[[int], _Offer]) -> 
 def _of_literal(predicates: Sequence[Predicate], literal: int) -> _Offer:
     predicate = predicates[literal >> 1]
     operator = predicate.text_operator
-    if operator in CARRIERS:
+    if operator in PSEUDO_PREDICATES:
         return _CATCH_ALL, None
     if predicate.kind is PredicateKind.COMPARE:
         return _NOTHING, TWO_VALUES

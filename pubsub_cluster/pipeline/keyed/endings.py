@@ -31,13 +31,13 @@ from pubsub_cluster.shm.catalogue.readings import forms_without_thresholds
 from pubsub_cluster.workers.kernels import alerts as k
 
 CASES_MAX = 1 << 18
-type _Verdicts = Callable[[FlatEvent], int]
+type _Outcomes = Callable[[FlatEvent], int]
 
 
 @functools.lru_cache(CONDITIONS_KEPT)
 def _compiled(
     condition: bytes | Expression, schema: Schema, limits: Limits
-) -> tuple[_Verdicts, list[tuple[Subject, float]]]:
+) -> tuple[_Outcomes, list[tuple[Subject, float]]]:
     """Return the test and the terms of a stored condition, or of the readings of a rule."""
     if isinstance(condition, bytes):
         (holds, trees), otherwise = compile_ending(condition, schema, limits), k.KEEPS
@@ -55,7 +55,7 @@ class Endings:
         self._engine, self._limits, self._alerts, self._firsts = engine, limits, alerts, firsts
         self._numbers: dict[tuple[bytes | Expression, int], int] = {}
         self._by_form: dict[tuple[int, int], int] = {}
-        self._tests: list[tuple[int, _Verdicts]] = [(0, bool)]  # each with its part
+        self._tests: list[tuple[int, _Outcomes]] = [(0, bool)]  # each with its part
         self._subjects: dict[tuple[int, Subject], int] = {}  # the numbers of the views, by part
         self._views: list[Views] = []
         self._term_count = self._view_count = self._event_count = self._case_count = 0
@@ -89,10 +89,10 @@ class Endings:
                 self._alerts[rule, field] = self._number_of(ending, part)
                 continue
             (part, test), cases = self._tests[number], self.conditions.cases
-            self.conditions.fields[number, k.VERDICT] = verdict = test(self._views[part].event(event))
+            self.conditions.fields[number, k.OUTCOME] = outcome = test(self._views[part].event(event))
             if (count := self._case_count + 1) > CASES_MAX:
                 cases[:], count = 0, 1
-            cases[k.place_of(cases, case)], self._case_count = case + verdict, count
+            cases[k.place_of(cases, case)], self._case_count = case + outcome, count
         self._show_views()
 
     def _first_conditions(self, part: int, rows: I8) -> Iterable[int]:

@@ -1,7 +1,7 @@
-"""Says what a condition can see of an event, so that a backtest can reuse its verdict for similar events.
+"""Says what a condition can see of an event, so that a backtest can reuse its outcome for similar events.
 
 A *term* is a view of the events and a constant. Two events look alike to it if their numbers lie clearly on
-the same side of the constant, or else if their cells are equal. Only the naive matcher ever gives a verdict.
+the same side of the constant, or else if their cells are equal. Only the naive matcher ever gives an outcome.
 So a term that sees too much costs time, and only one that sees too little would be wrong.
 """
 

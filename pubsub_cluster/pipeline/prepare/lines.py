@@ -38,7 +38,7 @@ LOST = HELPER_PREFIX + "lost"
 
 _PROBLEM_NAMES = ("column", "reason", "value")
 _PROBLEM = pa.struct([(name, pa.string()) for name in _PROBLEM_NAMES])
-_VERDICT = [
+_OUTCOME = [
     (REJECTED, pa.bool_()),
     (PROBLEMS, pa.list_(_PROBLEM)),
     (LEFT_OUT, pa.list_(pa.string())),
@@ -133,7 +133,7 @@ class LineReader:
         """Names and types of the columns of `table`, after the row positions."""
         kinds = {self._id_name: pa.string()} if self._id_name else {}
         kinds |= {each.name: TYPES.get(each.domain, pa.string()) for each in self._schema.attributes}
-        return [*((name, pa.list_(kind)) for name, kind in kinds.items()), *_VERDICT]
+        return [*((name, pa.list_(kind)) for name, kind in kinds.items()), *_OUTCOME]
 
     @property
     def spark_fields(self) -> list[T.StructField]:

@@ -22,7 +22,7 @@ from pubsub_cluster.pipeline.typed.binding import Binder
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import (
     ATTRIBUTE_KIND,
-    CARRIER_NUMBERS,
+    PSEUDO_PREDICATE_NUMBERS,
     TEXT_OPERATOR_NAMES,
     further_attributes,
 )
@@ -65,7 +65,7 @@ def suspect_rows(
     is_suspect |= is_object[table.predicate_attribute]
     is_numeric = (own == ValueKind.NUMBER) & (other == ValueKind.NUMBER)
     is_suspect = np.where(kind == PredicateKind.COMPARE, ~is_numeric, is_suspect)
-    is_suspect &= ~np.isin(table.predicate_operator, CARRIER_NUMBERS)
+    is_suspect &= ~np.isin(table.predicate_operator, PSEUDO_PREDICATE_NUMBERS)
     is_suspect |= (own == ValueKind.TEXT) & _may_have_date(catalogue)
     is_suspect |= is_renamed[table.predicate_attribute] | is_renamed[table.predicate_other]
     phrases, further = further_attributes(table, np.arange(len(kind)))

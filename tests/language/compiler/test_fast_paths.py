@@ -53,7 +53,7 @@ def test_forms_warnings_and_errors_are_those_of_the_general_compiler(setting):
                 assert linter.doubtful([form] * FORMS_MIN) or not findings, data
                 # A plain conjunction gets its warnings in the order of its predicates.
                 assert (
-                    sorted(found) == sorted(findings) if form.arrangement.is_plain else found == findings
+                    sorted(found) == sorted(findings) if form.clause_plan.is_plain else found == findings
                 ), data
                 assert unnumbered(owned_form(form, OWNER)) == owned_form(expected, OWNER), data
 

@@ -151,7 +151,7 @@ def test_a_load_takes_the_general_path_only_for_its_first_rules(
 
 
 def test_caches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(from_template, "SKELETONS_MAX", 4)
+    monkeypatch.setattr(from_template, "FINGERPRINTS_MAX", 4)
     monkeypatch.setattr(template, "MEANINGS_MAX", 4)
     reader = ExpressionReader()
     for number in range(100):

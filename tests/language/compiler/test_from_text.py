@@ -106,7 +106,7 @@ def test_fast_path_agrees_with_the_parser_under_any_schema(data: st.DataObject) 
 def test_common_rules_take_a_fast_path(text: str, is_conjunction: bool) -> None:
     form = ExpressionReader().form_of(orjson.dumps(text))
     assert form.normal_form() == normalise(parse_text(text))
-    assert form.arrangement.is_plain is is_conjunction
+    assert form.clause_plan.is_plain is is_conjunction
 
 
 def test_a_spelling_of_one_form_is_not_valid_in_the_other() -> None:
@@ -123,6 +123,6 @@ def test_caches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     reader = ExpressionReader()
     for size in range(0, 400, 20):
         check(reader, f"a{size} = 1 AND {' ' * (size // 2)}b = '{'x' * size}'", EMPTY_SCHEMA, DEFAULT_LIMITS)
-        spellings, cutter = reader.known._spellings, reader.known._text._cutter
+        spellings, cutter = reader.known._part_cache, reader.known._text._cutter
         assert len(spellings) <= 4 + 1 and all(len(key) <= 256 for key in spellings)
         assert cutter._shape.cache_info().maxsize == cutter._name.cache_info().maxsize == 4

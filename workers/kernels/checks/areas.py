@@ -20,8 +20,8 @@ def _number(heap: U1, at: int) -> float:
 
 
 @routine
-def area_verdict(x: float, y: float, heap: U1, start: int, stop: int) -> tuple[int, int]:
-    """Return the verdict for a longitude and a latitude, and the steps. Undecided if rounding matters."""
+def area_outcome(x: float, y: float, heap: U1, start: int, stop: int) -> tuple[int, int]:
+    """Return the outcome for a longitude and a latitude, and the steps. Undecided if rounding matters."""
     following, steps, is_odd = start + _MARK_SIZE_BYTES, int64(0), False
     while following < stop:
         ring = following

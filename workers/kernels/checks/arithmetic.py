@@ -125,7 +125,7 @@ def _of_integers(operator: int, registers: Values, at: int, left: float, right: 
 
 @leaf
 def calculate(operator: int, registers: Values, precision: Precision, at: int) -> int:
-    """Replace a register by its combination with the next one; return a verdict."""
+    """Replace a register by its combination with the next one; return an outcome."""
     whole, part, error = registers.whole, registers.part, precision.error
     left, right = as_double(whole[at], part[at]), as_double(whole[at + 1], part[at + 1])
     has_error = error[at] + error[at + 1] != 0
@@ -173,7 +173,7 @@ def is_too_close(registers: Values, precision: Precision) -> bool:
 
 
 @leaf
-def value_verdict(registers: Values, precision: Precision) -> int:
+def value_outcome(registers: Values, precision: Precision) -> int:
     """Return how well the first register has the value of its term."""
     error = precision.error[0]
     if error == 0:

@@ -27,13 +27,13 @@ def add_computed(
 ) -> bool:
     """Copy `entries` = (start by event, attribute, label) to `out`, adding each event's computed ones.
 
-    `computed` is (start by event, attribute, verdict, whole, part). Its attributes are above those of
+    `computed` is (start by event, attribute, outcome, whole, part). Its attributes are above those of
     `entries`, and ascend within an event, as do the values of each. An item that `FAILS` has no value.
 
-    Returns False if a `NEAR_VALUE` is too near a constant to have a label; its verdict is then `UNDECIDED`.
+    Returns False if a `NEAR_VALUE` is too near a constant to have a label; its outcome is then `UNDECIDED`.
     """
     start, attribute, label = entries
-    computed_start, computed_attribute, verdict, whole, part = computed
+    computed_start, computed_attribute, outcome, whole, part = computed
     out_start, out_attribute, out_label = out
     count = out_start[0] = 0
     is_decided = True
@@ -43,10 +43,10 @@ def add_computed(
             count += 1
         first = count
         for at in range(computed_start[event], computed_start[event + 1]):
-            if verdict[at] != FAILS:
+            if outcome[at] != FAILS:
                 own = int64(computed_attribute[at])
-                if verdict[at] == NEAR_VALUE and _is_near_constant(numbers, own, whole[at], part[at]):
-                    verdict[at], is_decided = UNDECIDED, False
+                if outcome[at] == NEAR_VALUE and _is_near_constant(numbers, own, whole[at], part[at]):
+                    outcome[at], is_decided = UNDECIDED, False
                 found = number_label(numbers, own, whole[at], part[at])
                 if count == first or out_attribute[count - 1] != own or out_label[count - 1] != found:
                     out_attribute[count], out_label[count] = own, found

@@ -10,7 +10,7 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     LOOKUP_COUNT,
     NO_ENTRY,
     WALK,
-    Outline,
+    NestedEvents,
     ValueTable,
 )
 from pubsub_cluster.workers.kernels.checks.values import Value, value_at
@@ -40,8 +40,8 @@ def chain_length(link: int, table: ValueTable) -> int:
 
 
 @leaf
-def _fill(outline: Outline, start: int, stop: int, table: ValueTable) -> None:
-    values, parent = outline.values, int64(NO_ENTRY)
+def _fill(nested: NestedEvents, start: int, stop: int, table: ValueTable) -> None:
+    values, parent = nested.values, int64(NO_ENTRY)
     for entry in range(start, stop):
         while parent != NO_ENTRY and values.stop[start + parent] <= entry:
             parent = int64(table.parent[parent])
@@ -49,8 +49,8 @@ def _fill(outline: Outline, start: int, stop: int, table: ValueTable) -> None:
         if values.kind[entry] >= KIND_OBJECT:
             parent = entry - start
     for entry in range(stop - 1, start - 1, -1):  # backwards, so that chains ascend
-        if values.kind[entry] <= KIND_TEXT and outline.name[entry] >= 0:
-            bucket = _bucket(int64(outline.name[entry]), value_at(values, entry), outline.data, stop - start)
+        if values.kind[entry] <= KIND_TEXT and nested.name[entry] >= 0:
+            bucket = _bucket(int64(nested.name[entry]), value_at(values, entry), nested.data, stop - start)
             table.link[entry - start] = table.head[bucket]
             table.length[entry - start] = 1 + chain_length(int64(table.head[bucket]), table)
             table.head[bucket] = entry - start
@@ -58,7 +58,7 @@ def _fill(outline: Outline, start: int, stop: int, table: ValueTable) -> None:
 
 @routine
 def first_link(
-    name: int, value: Value, data: U1, event: tuple[int, int], outline: Outline, table: ValueTable
+    name: int, value: Value, data: U1, event: tuple[int, int], nested: NestedEvents, table: ValueTable
 ) -> tuple[int, int]:
     """Return the chain that has the entries with a name and value, or `WALK`; and the steps to count."""
     start, stop = event
@@ -67,14 +67,14 @@ def first_link(
     if table.state[LOOKUP_COUNT] <= WALKS_MAX or size > len(table.head):
         return int64(WALK), size
     if table.state[LOOKUP_COUNT] == WALKS_MAX + 1:
-        _fill(outline, start, stop, table)
+        _fill(nested, start, stop, table)
         steps = size
     return int64(table.head[_bucket(name, value, data, size)]), steps
 
 
 @leaf
 def next_element(
-    name: int, link: int, start: int, cursor: int, outline: Outline, table: ValueTable
+    name: int, link: int, start: int, cursor: int, nested: NestedEvents, table: ValueTable
 ) -> tuple[int, int, int]:
     """Follow a chain to the next element called `name` from entry `cursor` on; the event begins at `start`.
 
@@ -85,7 +85,7 @@ def next_element(
         at, link = link, int64(table.link[link])
         steps += 1
         while at != NO_ENTRY and start + at >= cursor:
-            if outline.name[start + at] == name and outline.values.kind[start + at] != KIND_ARRAY:
+            if nested.name[start + at] == name and nested.values.kind[start + at] != KIND_ARRAY:
                 found = start + at
             at = int64(table.parent[at])
     return found, link, steps

@@ -1,15 +1,15 @@
-"""Runs the checks of candidate matches on the outline of their events."""
+"""Runs the checks of candidate matches on their events, which still have their objects and arrays."""
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource
 from pubsub_cluster.workers.kernels.checks import instructions as op
-from pubsub_cluster.workers.kernels.checks.areas import area_verdict
+from pubsub_cluster.workers.kernels.checks.areas import area_outcome
 from pubsub_cluster.workers.kernels.checks.arithmetic import (
     calculate,
     forget_precision,
     is_too_close,
-    value_verdict,
+    value_outcome,
 )
 from pubsub_cluster.workers.kernels.checks.elements import ENTRIES_MIN, chain_length, first_link, next_element
 from pubsub_cluster.workers.kernels.checks.instructions import (
@@ -24,14 +24,14 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     UNDECIDED,
     Candidates,
     Meter,
-    Outline,
+    NestedEvents,
     Questions,
     Scratch,
     Screens,
 )
 from pubsub_cluster.workers.kernels.checks.numbers import as_double, is_within
 from pubsub_cluster.workers.kernels.checks.pairs import compare_pairs
-from pubsub_cluster.workers.kernels.checks.questions import text_verdict
+from pubsub_cluster.workers.kernels.checks.questions import text_outcome
 from pubsub_cluster.workers.kernels.checks.rows import PROGRAM_BITS
 from pubsub_cluster.workers.kernels.checks.values import (
     constant_at,
@@ -61,41 +61,41 @@ _PREFETCH_AHEAD = 8
 
 
 @leaf
-def _continues_cell(outline: Outline, entry: int) -> bool:
-    return is_further_reading(outline.values.kind[Index(entry)], outline.values.part[Index(entry)])
+def _continues_cell(nested: NestedEvents, entry: int) -> bool:
+    return is_further_reading(nested.values.kind[Index(entry)], nested.values.part[Index(entry)])
 
 
 @leaf
-def _after(outline: Outline, entry: int, stop: int) -> int:
+def _after(nested: NestedEvents, entry: int, stop: int) -> int:
     """Return the entry that follows a value, a cell or a whole container; the scope ends at `stop`."""
-    if outline.values.kind[entry] >= KIND_OBJECT:
-        return int64(outline.values.stop[entry])
+    if nested.values.kind[entry] >= KIND_OBJECT:
+        return int64(nested.values.stop[entry])
     entry += 1
-    while entry < stop and _continues_cell(outline, entry):
+    while entry < stop and _continues_cell(nested, entry):
         entry += 1
     return entry
 
 
 @leaf
-def _find(outline: Outline, name: int, entry: int, stop: int) -> int:
-    while entry < stop and outline.name[Index(entry)] != name:
+def _find(nested: NestedEvents, name: int, entry: int, stop: int) -> int:
+    while entry < stop and nested.name[Index(entry)] != name:
         entry += 1
     return entry
 
 
 @leaf
 def _test(
-    step: I4, entry: int, constant: int, outline: Outline, constants: ConstantSource, scratch: Scratch
+    step: I4, entry: int, constant: int, nested: NestedEvents, constants: ConstantSource, scratch: Scratch
 ) -> int:
-    """Return the verdict of a test on one entry."""
+    """Return the outcome of a test on one entry."""
     operation, first, both = step[op.OPERATION], int64(step[op.FIRST]), int64(step[op.SECOND])
     reading, second = both >> op.READING_SHIFT, both & (1 << op.READING_SHIFT) - 1
-    value, data, heap = value_at(outline.values, entry), outline.data, constants.heap
+    value, data, heap = value_at(nested.values, entry), nested.data, constants.heap
     if operation == op.TEST_KIND:
         return HOLDS if first >> value[0] & 1 else FAILS
     if reading:
         is_read, whole, part = read_value(reading, value, data)
-        if not is_read or _continues_cell(outline, entry):
+        if not is_read or _continues_cell(nested, entry):
             return FAILS
         value = int64(KIND_NUMBER), whole, part, whole
     bound = constant_at(constants, constant)
@@ -119,16 +119,16 @@ def _test(
 
 
 @leaf
-def _load(step: I4, start: int, stop: int, outline: Outline, scratch: Scratch) -> int:
-    verdict, to, mode, registers = int64(FAILS), int64(step[op.FIRST]), step[op.SECOND], scratch.registers
+def _load(step: I4, start: int, stop: int, nested: NestedEvents, scratch: Scratch) -> int:
+    outcome, to, mode, registers = int64(FAILS), int64(step[op.FIRST]), step[op.SECOND], scratch.registers
     is_found = False
     for entry in range(start, stop):
-        if outline.name[Index(entry)] != step[op.NAME] or _continues_cell(outline, entry):
+        if nested.name[Index(entry)] != step[op.NAME] or _continues_cell(nested, entry):
             continue
-        kind, whole, part, end = value = value_at(outline.values, entry)
+        kind, whole, part, end = value = value_at(nested.values, entry)
         is_value = kind <= KIND_TEXT
         if mode & op.AS_NUMBER:
-            (is_value, whole, part), kind = read_value(int64(NUMBER), value, outline.data), int64(KIND_NUMBER)
+            (is_value, whole, part), kind = read_value(int64(NUMBER), value, nested.data), int64(KIND_NUMBER)
         if not is_value:
             continue
         if is_found:
@@ -139,28 +139,28 @@ def _load(step: I4, start: int, stop: int, outline: Outline, scratch: Scratch) -
             part,
             end,
         )
-        is_found, verdict = True, HOLDS if kind == KIND_NUMBER or not mode & op.AS_OPERAND else FAILS
+        is_found, outcome = True, HOLDS if kind == KIND_NUMBER or not mode & op.AS_OPERAND else FAILS
     forget_precision(scratch.precision, to)
-    return verdict
+    return outcome
 
 
 @leaf
-def _advance(step: I4, outline: Outline, scopes: I8) -> int:
+def _advance(step: I4, nested: NestedEvents, scopes: I8) -> int:
     """Make the next element, or a position of the next array, the scope of the next depth."""
     depth, name = step[op.DEPTH], int64(step[op.NAME])
     entry, stop = scopes[depth, CURSOR], scopes[depth, STOP]
     while True:
-        picked = _find(outline, name, entry, stop)
+        picked = _find(nested, name, entry, stop)
         if picked == stop:
             return FAILS
-        kind, entry = outline.values.kind[picked], _after(outline, picked, stop)
+        kind, entry = nested.values.kind[picked], _after(nested, picked, stop)
         if step[op.OPERATION] == op.NEXT_POSITION:
-            if step[op.SECOND] and _find(outline, name, entry, stop) < stop:
+            if step[op.SECOND] and _find(nested, name, entry, stop) < stop:
                 return UNDECIDED
             picked += int(kind == KIND_ARRAY)
             skipped = 0
             while skipped < step[op.FIRST] and picked < entry:
-                picked, skipped = _after(outline, picked, stop), skipped + 1
+                picked, skipped = _after(nested, picked, stop), skipped + 1
             if picked < entry:
                 break
         elif kind == KIND_ARRAY:
@@ -168,12 +168,14 @@ def _advance(step: I4, outline: Outline, scopes: I8) -> int:
         elif kind != KIND_NULL:
             break
     scopes[depth, CURSOR] = entry
-    scopes[depth + 1, START], scopes[depth + 1, STOP] = picked, _after(outline, picked, stop)
+    scopes[depth + 1, START], scopes[depth + 1, STOP] = picked, _after(nested, picked, stop)
     return HOLDS
 
 
 @leaf
-def _rewind(step: I4, constant: int, outline: Outline, constants: ConstantSource, scratch: Scratch) -> int:
+def _rewind(
+    step: I4, constant: int, nested: NestedEvents, constants: ConstantSource, scratch: Scratch
+) -> int:
     """Start a loop, or give it a shorter chain; return the steps, with those of a walk in advance."""
     scopes, depth, table = scratch.scopes, Index(step[op.DEPTH]), scratch.value_table
     start, stop, is_further = scopes[depth, START], scopes[depth, STOP], step[op.FIRST] == op.FURTHER_KEY
@@ -182,29 +184,31 @@ def _rewind(step: I4, constant: int, outline: Outline, constants: ConstantSource
     link, steps = int64(op.WALK), stop - start
     if step[op.FIRST] and stop - start >= ENTRIES_MIN:
         name, key = int64(step[op.NAME]), constant_at(constants, constant)
-        link, steps = first_link(name, key, constants.heap, (start, stop), outline, table)
+        link, steps = first_link(name, key, constants.heap, (start, stop), nested, table)
     if not is_further or chain_length(link, table) < chain_length(scopes[depth, LINK], table):
         scopes[depth, CURSOR], scopes[depth, LINK] = start, link
     return int64(steps)
 
 
 @leaf
-def _follow(step: I4, outline: Outline, scopes: I8, table: op.ValueTable) -> tuple[int, int]:
+def _follow(step: I4, nested: NestedEvents, scopes: I8, table: op.ValueTable) -> tuple[int, int]:
     """As `_advance`, for the elements of a chain at depth 0; also return the steps."""
     picked, scopes[0, LINK], steps = next_element(
-        int64(step[op.NAME]), scopes[0, LINK], scopes[0, START], scopes[0, CURSOR], outline, table
+        int64(step[op.NAME]), scopes[0, LINK], scopes[0, START], scopes[0, CURSOR], nested, table
     )
     if picked == op.NO_ENTRY:
         return int64(FAILS), steps
-    while _continues_cell(outline, picked):
+    while _continues_cell(nested, picked):
         picked -= 1
     scopes[1, START] = picked
-    scopes[0, CURSOR] = scopes[1, STOP] = _after(outline, picked, scopes[0, STOP])
+    scopes[0, CURSOR] = scopes[1, STOP] = _after(nested, picked, scopes[0, STOP])
     return int64(HOLDS), steps
 
 
 @leaf
-def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource, scratch: Scratch) -> int:
+def _on_registers(
+    step: I4, at: int, nested: NestedEvents, constants: ConstantSource, scratch: Scratch
+) -> int:
     operation, first, registers = step[op.OPERATION], int64(step[op.FIRST]), scratch.registers
     whole, part = constants.constant_whole, constants.constant_part
     if operation == op.LOAD_CONSTANT:
@@ -223,7 +227,7 @@ def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource
             return FAILS
         if is_too_close(registers, scratch.precision):
             return UNDECIDED
-        return HOLDS if order_of_values(left, right, outline.data, int64(step[op.SECOND])) & first else FAILS
+        return HOLDS if order_of_values(left, right, nested.data, int64(step[op.SECOND])) & first else FAILS
     circle = (
         as_double(whole[at], part[at]),
         as_double(whole[at + 1], part[at + 1]),
@@ -238,7 +242,7 @@ def _in_area(at: int, constants: ConstantSource, registers: op.Values) -> tuple[
     latitude = as_double(registers.whole[0], registers.part[0])
     longitude = as_double(registers.whole[1], registers.part[1])
     _, start, _, stop = constant_at(constants, at)
-    return area_verdict(longitude, latitude, constants.heap, start, stop)
+    return area_outcome(longitude, latitude, constants.heap, start, stop)
 
 
 @routine
@@ -246,29 +250,29 @@ def _test_in_python(
     name: int,
     scope: tuple[int, int],
     test: tuple[int, int, int],
-    outline: Outline,
+    nested: NestedEvents,
     asking: tuple[Screens, Questions],
     scratch: Scratch,
 ) -> tuple[int, int]:
-    """Return the verdict of `test` = (constant, instruction, row) on the texts in `scope`, and the steps."""
-    verdict, steps, values = int64(FAILS), int64(0), outline.values
+    """Return the outcome of `test` = (constant, instruction, row) on the texts in `scope`, and the steps."""
+    outcome, steps, values = int64(FAILS), int64(0), nested.values
     start, stop = scope
     for _ in range(2):
         for entry in range(start, stop):
-            if outline.name[Index(entry)] == name and values.kind[entry] == KIND_TEXT:
-                text = outline.data, values.whole[entry], values.stop[entry]
+            if nested.name[Index(entry)] == name and values.kind[entry] == KIND_TEXT:
+                text = nested.data, values.whole[entry], values.stop[entry]
                 question = test[0], test[1], entry, test[2]
-                found, more = text_verdict(text, question, asking[0], asking[1], scratch.folding)
+                found, more = text_outcome(text, question, asking[0], asking[1], scratch.folding)
                 steps += max(text[2] - text[1], more)
-                if found != FAILS and verdict != ASKED:
-                    verdict = found
+                if found != FAILS and outcome != ASKED:
+                    outcome = found
                     if found != ASKED:
                         break
-        if verdict != ASKED:
+        if outcome != ASKED:
             break
         # Ask about the whole event at once, or a long array would need a round of questions per element.
         start, stop = scratch.scopes[0, START], scratch.scopes[0, STOP]
-    return verdict, steps
+    return outcome, steps
 
 
 @leaf
@@ -276,12 +280,12 @@ def _run(
     code: I4,
     check: tuple[int, int, int],
     steps_max: int,
-    outline: Outline,
+    nested: NestedEvents,
     constants: ConstantSource,
     asking: tuple[Screens, Questions],
     scratch: Scratch,
 ) -> tuple[int, int]:
-    """Return the verdict of `check` = (instruction, first constant, row) at depth 0, and its steps."""
+    """Return the outcome of `check` = (instruction, first constant, row) at depth 0, and its steps."""
     at, first_constant, row = check
     scopes, steps = scratch.scopes, 0
     while at >= 0:
@@ -291,45 +295,45 @@ def _run(
             Index(step[op.DEPTH]),
             first_constant + step[op.CONSTANT],
         )
-        start, stop, verdict = scopes[depth, START], scopes[depth, STOP], FAILS
+        start, stop, outcome = scopes[depth, START], scopes[depth, STOP], FAILS
         steps += 1 if operation >= op.REWIND else 1 + stop - start
         if operation <= op.TEST_LIKE:
             for entry in range(start, stop):
-                if outline.name[Index(entry)] == step[op.NAME]:
-                    if operation == op.TEST_LIKE and outline.values.kind[entry] == KIND_TEXT:
-                        steps += outline.values.stop[entry] - outline.values.whole[entry]
+                if nested.name[Index(entry)] == step[op.NAME]:
+                    if operation == op.TEST_LIKE and nested.values.kind[entry] == KIND_TEXT:
+                        steps += nested.values.stop[entry] - nested.values.whole[entry]
                         steps += int64(constants.constant_size[constant])
-                    verdict = _test(step, entry, constant, outline, constants, scratch)
-                    if verdict != FAILS or steps > steps_max:
+                    outcome = _test(step, entry, constant, nested, constants, scratch)
+                    if outcome != FAILS or steps > steps_max:
                         break
         elif operation == op.TEST_IN_PYTHON:
             name, test = int64(step[op.NAME]), (constant, at, row)
-            verdict, more = _test_in_python(name, (start, stop), test, outline, asking, scratch)
+            outcome, more = _test_in_python(name, (start, stop), test, nested, asking, scratch)
             steps += more
         elif operation == op.TEST_PAIRS:
             names, mode = (int64(step[op.NAME]), int64(step[op.FIRST])), int64(step[op.SECOND])
-            verdict, more = compare_pairs(
-                outline, (start, stop), names, mode, scratch.folding, scratch.pair_table
+            outcome, more = compare_pairs(
+                nested, (start, stop), names, mode, scratch.folding, scratch.pair_table
             )
             steps += more
         elif operation == op.LOAD:
-            verdict = _load(step, start, stop, outline, scratch)
+            outcome = _load(step, start, stop, nested, scratch)
         elif operation == op.INSIDE:
-            verdict, more = _in_area(constant, constants, scratch.registers)
+            outcome, more = _in_area(constant, constants, scratch.registers)
             steps += more
         elif operation < op.REWIND:
-            verdict = _on_registers(step, constant, outline, constants, scratch)
+            outcome = _on_registers(step, constant, nested, constants, scratch)
         elif operation == op.REWIND:
-            steps += _rewind(step, constant, outline, constants, scratch)
-            verdict = HOLDS
+            steps += _rewind(step, constant, nested, constants, scratch)
+            outcome = HOLDS
         elif scopes[depth, LINK] != op.WALK:
-            verdict, more = _follow(step, outline, scopes, scratch.value_table)
+            outcome, more = _follow(step, nested, scopes, scratch.value_table)
             steps += more
         else:
-            verdict = _advance(step, outline, scopes)
+            outcome = _advance(step, nested, scopes)
         if steps > steps_max:
             return TOO_EXPENSIVE, steps
-        at = verdict if verdict < FAILS else int64(step[op.IF_TRUE + int(verdict == FAILS)])
+        at = outcome if outcome < FAILS else int64(step[op.IF_TRUE + int(outcome == FAILS)])
     return at, steps
 
 
@@ -340,24 +344,24 @@ def run_checks(
     offsets: I8,
     bounds: tuple[int, int],
     code: I4,
-    outline: Outline,
+    nested: NestedEvents,
     constants: ConstantSource,
     asking: tuple[Screens, Questions],
     scratch: Scratch,
     meter: Meter,
 ) -> tuple[int, int]:
-    """Evaluate the candidates whose verdict is `ASKED`; `bounds` is the first one and the steps to spend.
+    """Evaluate the candidates whose outcome is `ASKED`; `bounds` is the first one and the steps to spend.
 
     Returns where to resume, and the number of candidates in `kept`. In place of that number, it returns
-    `UNFINISHED` when the steps are spent, or `ASKED` or `UNDECIDED` while a verdict is.
+    `UNFINISHED` when the steps are spent, or `ASKED` or `UNDECIDED` while an outcome is.
     """
-    program, first_constant, verdict, kept, whole, part = candidates
+    program, first_constant, outcome, kept, whole, part = candidates
     first, steps_max = bounds
     spent, count, memo = 0, offsets[len(offsets) - 1], scratch.memo
     for event in range(len(offsets) - 1):
         scratch.scopes[0, START], scratch.scopes[0, STOP] = (
-            outline.event_first[event],
-            outline.event_stop[event],
+            nested.event_first[event],
+            nested.event_stop[event],
         )
         scratch.value_table.state[op.LOOKUP_COUNT] = 0
         memo[op.MEMO_SIZE, 0] += 1
@@ -367,27 +371,27 @@ def run_checks(
                 for ahead in (0, 2):
                     prefetch(constants.constant_whole, first_constant[at + _PREFETCH_AHEAD] + ahead)
                     prefetch(constants.constant_part, first_constant[at + _PREFETCH_AHEAD] + ahead)
-            if verdict[at] != ASKED:
+            if outcome[at] != ASKED:
                 continue
-            if program[at] < 0 or outline.event_first[event] == FALLBACK:
-                verdict[at] = program[at] if program[at] < 0 else UNDECIDED
+            if program[at] < 0 or nested.event_first[event] == FALLBACK:
+                outcome[at] = program[at] if program[at] < 0 else UNDECIDED
                 continue
             # Rows with the same check have the same program and constants.
             key = first_constant[at] << PROGRAM_BITS | program[at]
             slot = Index((first_constant[at] + program[at]) & (op.MEMO_SIZE - 1))
             if memo[slot, 0] == stamp and memo[slot, 1] == key:
-                verdict[at] = memo[slot, 2]
+                outcome[at] = memo[slot, 2]
                 continue
             check = int64(program[at]), first_constant[at], rows[at]
-            verdict[at], steps = _run(code, check, steps_max, outline, constants, asking, scratch)
-            if verdict[at] == op.VALUE:
+            outcome[at], steps = _run(code, check, steps_max, nested, constants, asking, scratch)
+            if outcome[at] == op.VALUE:
                 whole[at], part[at] = scratch.registers.whole[0], scratch.registers.part[0]
-                verdict[at] = value_verdict(scratch.registers, scratch.precision)
+                outcome[at] = value_outcome(scratch.registers, scratch.precision)
             else:
-                memo[slot, 0], memo[slot, 1], memo[slot, 2] = stamp, key, verdict[at]
+                memo[slot, 0], memo[slot, 1], memo[slot, 2] = stamp, key, outcome[at]
             meter.totals[op.TEST_COUNT] += 1
             meter.row_steps[rows[at]] += op.TEST_STEPS + steps
             spent += steps
             if spent > steps_max:
                 return at + 1, op.UNFINISHED
-    return count, op.keep_holding(verdict, count, kept)
+    return count, op.keep_holding(outcome, count, kept)

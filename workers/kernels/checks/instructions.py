@@ -1,7 +1,7 @@
 """The programs and the memory of the check evaluator.
 
 An instruction is a row of int32. It holds or fails, and names the next one for either case; a negative
-one is the program's verdict. It reads the entries called `NAME` in the *scope* of its `DEPTH`: the event at
+one is the program's outcome. It reads the entries called `NAME` in the *scope* of its `DEPTH`: the event at
 depth 0, and an element below. `CONSTANT` counts from the subscription's first constant.
 """
 
@@ -84,7 +84,7 @@ TEXT_BYTES_PER_STEP = 4
 
 
 class Values(NamedTuple):
-    """Entries of an outline (`kernels.parsing.entries`), or registers."""
+    """Entries of `NestedEvents` (`kernels.parsing.entries`), or registers."""
 
     kind: I1
     whole: I8
@@ -103,15 +103,15 @@ class Precision(NamedTuple):
 class Candidates(NamedTuple):
     """The matches that the index found, event by event. The arrays may go on after the last one."""
 
-    program: I4  # the first instruction, or a verdict
+    program: I4  # the first instruction, or an outcome
     first_constant: I8
-    verdict: I1  # `ASKED` until it is known
+    outcome: I1  # `ASKED` until it is known
     kept: I8  # the result: indices of those that hold
     whole: I8  # with `part`, the number key of each `VALUE`; empty if no program is a term
     part: F8
 
 
-class Outline(NamedTuple):
+class NestedEvents(NamedTuple):
     """The events of a batch, with the entries that checks read."""
 
     event_first: I8  # FALLBACK: every check is undecided
@@ -172,7 +172,7 @@ class Scratch(NamedTuple):
 
 
 def empty_memo() -> I8:
-    """Return a table of the verdicts of one event. A row is the event's stamp, a test and its verdict.
+    """Return a table of the outcomes of one event. A row is the event's stamp, a test and its outcome.
 
     A test has the row ``hash & (MEMO_SIZE - 1)``. The last row holds the last stamp that was given out.
     """
@@ -200,13 +200,13 @@ def comparison_mode(
 
 
 @leaf
-def keep_holding(verdict: I1, count: int, kept: I8) -> int:
-    """Write the indices of the verdicts that hold; return their number, or else `ASKED` or `UNDECIDED`."""
+def keep_holding(outcome: I1, count: int, kept: I8) -> int:
+    """Write the indices of the outcomes that hold; return their number, or else `ASKED` or `UNDECIDED`."""
     kept_count, is_undecided = 0, False
     for at in range(count):
-        if verdict[at] == ASKED:
+        if outcome[at] == ASKED:
             return ASKED
-        is_undecided |= verdict[at] == UNDECIDED
+        is_undecided |= outcome[at] == UNDECIDED
         kept[kept_count] = at
-        kept_count += int(verdict[at] == HOLDS)
+        kept_count += int(outcome[at] == HOLDS)
     return UNDECIDED if is_undecided else kept_count

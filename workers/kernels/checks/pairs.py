@@ -17,7 +17,7 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     NO_TIMES,
     TEST_STEPS,
     UNDECIDED,
-    Outline,
+    NestedEvents,
 )
 from pubsub_cluster.workers.kernels.checks.values import (
     Value,
@@ -80,81 +80,81 @@ def _order_ignoring(left: Value, right: Value, data: U1, mode: int, folding: Fol
 
 
 @leaf
-def _order(outline: Outline, entry: int, other: int, mode: int, folding: Folding) -> tuple[int, int]:
+def _order(nested: NestedEvents, entry: int, other: int, mode: int, folding: Folding) -> tuple[int, int]:
     """Return the order of two entries, or `UNDECIDED`, and the steps taken."""
-    left, right = value_at(outline.values, entry), value_at(outline.values, other)
+    left, right = value_at(nested.values, entry), value_at(nested.values, other)
     if left[0] != KIND_TEXT or right[0] != KIND_TEXT:
-        return order_of_values(left, right, outline.data, mode), 1
+        return order_of_values(left, right, nested.data, mode), 1
     steps = 1 + (min(left[3] - left[1], right[3] - right[1]) >> 3)
     if mode & (IGNORES_CASE | IGNORES_ACCENTS):
-        return _order_ignoring(left, right, outline.data, mode, folding), 2 * steps
-    return order_of_values(left, right, outline.data, mode), steps
+        return _order_ignoring(left, right, nested.data, mode, folding), 2 * steps
+    return order_of_values(left, right, nested.data, mode), steps
 
 
 @leaf
-def _counts(outline: Outline, entry: int, mode: int) -> bool:
+def _counts(nested: NestedEvents, entry: int, mode: int) -> bool:
     """Return whether an entry is a value to compare. Where numbers are read, a cell has only its first."""
-    kind = outline.values.kind[entry]
+    kind = nested.values.kind[entry]
     return kind <= KIND_TEXT and not (
-        reads_numbers(mode) and is_further_reading(kind, outline.values.part[entry])
+        reads_numbers(mode) and is_further_reading(kind, nested.values.part[entry])
     )
 
 
 @leaf
 def _compare_one(
-    outline: Outline, entry: int, scope: tuple[int, int], name: int, mode: int, folding: Folding
+    nested: NestedEvents, entry: int, scope: tuple[int, int], name: int, mode: int, folding: Folding
 ) -> tuple[int, int]:
-    """Compare one entry with each entry called `name`; return the verdict and the steps taken."""
-    kind, orders = outline.values.kind[entry], mode & _ORDERS
-    verdict, steps = int64(FAILS), scope[1] - scope[0]
-    if not _counts(outline, entry, mode) or (
+    """Compare one entry with each entry called `name`; return the outcome and the steps taken."""
+    kind, orders = nested.values.kind[entry], mode & _ORDERS
+    outcome, steps = int64(FAILS), scope[1] - scope[0]
+    if not _counts(nested, entry, mode) or (
         kind == KIND_BOOLEAN and orders != EQUAL and orders != LESS | GREATER
     ):
-        return verdict, int64(0)
+        return outcome, int64(0)
     for other in range(scope[0], scope[1]):
-        if outline.name[Index(other)] == name and _counts(outline, other, mode):
-            order, more = _order(outline, entry, other, mode, folding)
+        if nested.name[Index(other)] == name and _counts(nested, other, mode):
+            order, more = _order(nested, entry, other, mode, folding)
             steps += more
             if order == UNDECIDED:
-                verdict = UNDECIDED
+                outcome = UNDECIDED
             elif order & orders:
                 return HOLDS, steps
-    return verdict, steps
+    return outcome, steps
 
 
 @leaf
 def _compare_extremes(
-    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding
+    nested: NestedEvents, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding
 ) -> tuple[int, int]:
     """As `compare_pairs`, for any operator but `=`. Two values of each kind stand for the left side.
 
     One is the first. The other is the least for `<`, the greatest for `>`, and a different one for `!=`.
     """
-    verdict, steps, orders = int64(FAILS), int64(0), mode & _ORDERS
+    outcome, steps, orders = int64(FAILS), int64(0), mode & _ORDERS
     for kind in (KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT):
         first = best = int64(-1)
         steps += (scope[1] - scope[0]) >> 2
         for entry in range(scope[0], scope[1]):
-            if outline.name[Index(entry)] != names[0] or outline.values.kind[entry] != kind:
+            if nested.name[Index(entry)] != names[0] or nested.values.kind[entry] != kind:
                 continue
             if first < 0:
                 first = best = entry
-            order, more = _order(outline, entry, first if orders == LESS | GREATER else best, mode, folding)
+            order, more = _order(nested, entry, first if orders == LESS | GREATER else best, mode, folding)
             steps += more
             if order == UNDECIDED:
-                verdict = UNDECIDED
+                outcome = UNDECIDED
             elif order & orders:
                 best = entry
         if first < 0:
             continue
         for entry in (first, best):
-            found, more = _compare_one(outline, entry, scope, names[1], mode, folding)
+            found, more = _compare_one(nested, entry, scope, names[1], mode, folding)
             steps += more
             if found == HOLDS:
                 return HOLDS, steps
             if found == UNDECIDED:
-                verdict = UNDECIDED
-    return verdict, steps
+                outcome = UNDECIDED
+    return outcome, steps
 
 
 @leaf
@@ -183,7 +183,12 @@ def _hash_of(value: Value, data: U1, mode: int, folding: Folding) -> int:
 
 @leaf
 def _share_a_value(
-    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
+    nested: NestedEvents,
+    scope: tuple[int, int],
+    names: tuple[int, int],
+    mode: int,
+    folding: Folding,
+    table: I8,
 ) -> tuple[int, int]:
     """As `compare_pairs`, for `=`. The right side is looked up in a hash table of the left side.
 
@@ -200,11 +205,11 @@ def _share_a_value(
         for side in range(2):
             entry, name = rest if side == 0 else start, names[side]
             while entry < stop and (side == 1 or room > 0):
-                value, at = value_at(outline.values, entry), entry
+                value, at = value_at(nested.values, entry), entry
                 entry += 1
-                if outline.name[Index(at)] != name or value[0] > KIND_TEXT:
+                if nested.name[Index(at)] != name or value[0] > KIND_TEXT:
                     continue
-                code = _hash_of(value, outline.data, mode, folding)
+                code = _hash_of(value, nested.data, mode, folding)
                 steps += _HASH_STEPS + ((value[3] - value[1]) >> 1 if value[0] == KIND_TEXT else 0)
                 if code < 0 or steps > PAIR_STEPS_MAX:
                     return UNDECIDED, steps
@@ -214,8 +219,8 @@ def _share_a_value(
                     steps, probes = steps + 1, probes + 1
                     if probes > PROBES_MAX:
                         return UNDECIDED, steps
-                    if table[slot] & _HASH_MASK == code and outline.values.kind[other] == value[0]:
-                        order, more = _order(outline, at, other, mode, folding)
+                    if table[slot] & _HASH_MASK == code and nested.values.kind[other] == value[0]:
+                        order, more = _order(nested, at, other, mode, folding)
                         is_found, steps = order == EQUAL, steps + more
                     slot = (slot + 1) & (size - 1)
                 if is_found and side == 1:
@@ -228,64 +233,69 @@ def _share_a_value(
 
 
 @leaf
-def _has_readings(outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int) -> bool:
+def _has_readings(nested: NestedEvents, scope: tuple[int, int], names: tuple[int, int], mode: int) -> bool:
     """Return whether some text of two attributes does not compare as it is."""
     for entry in range(scope[0], scope[1]):
-        value = value_at(outline.values, entry)
-        if outline.name[entry] in names and value[0] == KIND_TEXT:
-            if not mode & NO_TIMES and is_time_text(value, outline.data):
+        value = value_at(nested.values, entry)
+        if nested.name[entry] in names and value[0] == KIND_TEXT:
+            if not mode & NO_TIMES and is_time_text(value, nested.data):
                 return True
             is_further = is_further_reading(value[0], value[2])
-            if reads_numbers(mode) and (is_further or read_value(int64(NUMBER), value, outline.data)[0]):
+            if reads_numbers(mode) and (is_further or read_value(int64(NUMBER), value, nested.data)[0]):
                 return True
     return False
 
 
 @leaf
 def _compare_each(
-    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding
+    nested: NestedEvents, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding
 ) -> tuple[int, int]:
     """As `compare_pairs`, pair by pair: texts with and without a reading have no single order."""
     steps = int64(0)
     if scope[1] - scope[0] > READ_ENTRIES_MAX:
         return UNDECIDED, steps
     for entry in range(scope[0], scope[1]):
-        if outline.name[Index(entry)] == names[0]:
-            verdict, more = _compare_one(outline, entry, scope, names[1], mode, folding)
+        if nested.name[Index(entry)] == names[0]:
+            outcome, more = _compare_one(nested, entry, scope, names[1], mode, folding)
             steps += more
-            if verdict == HOLDS:
+            if outcome == HOLDS:
                 return HOLDS, steps
     return FAILS, steps
 
 
 @routine
 def _compare_lists(
-    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
+    nested: NestedEvents,
+    scope: tuple[int, int],
+    names: tuple[int, int],
+    mode: int,
+    folding: Folding,
+    table: I8,
 ) -> tuple[int, int]:
-    is_pairwise, orders = _has_readings(outline, scope, names, mode), mode & _ORDERS
-    verdict, steps = int64(FAILS), int64(0)
+    is_pairwise, orders = _has_readings(nested, scope, names, mode), mode & _ORDERS
+    outcome, steps = int64(FAILS), int64(0)
     if not is_pairwise:
         mode |= NO_TIMES | NO_NUMBERS
     if orders in (EQUAL, LESS | GREATER):
         equality = mode ^ orders | EQUAL
         if is_pairwise:
-            verdict, steps = _compare_each(outline, scope, names, equality, folding)
+            outcome, steps = _compare_each(nested, scope, names, equality, folding)
         else:
-            verdict, steps = _share_a_value(outline, scope, names, equality, folding, table)
-        if orders == EQUAL or verdict != FAILS:
-            return FAILS if orders != EQUAL and verdict == HOLDS else verdict, steps
+            outcome, steps = _share_a_value(nested, scope, names, equality, folding, table)
+        if orders == EQUAL or outcome != FAILS:
+            return FAILS if orders != EQUAL and outcome == HOLDS else outcome, steps
     if is_pairwise:
-        verdict, more = _compare_each(outline, scope, names, mode, folding)
+        outcome, more = _compare_each(nested, scope, names, mode, folding)
     else:
-        verdict, more = _compare_extremes(outline, scope, names, mode, folding)
-    return verdict, steps + more
+        outcome, more = _compare_extremes(nested, scope, names, mode, folding)
+    return outcome, steps + more
 
 
 @leaf
-def _is_one_cell(outline: Outline, run: tuple[int, int]) -> bool:
+def _is_one_cell(nested: NestedEvents, run: tuple[int, int]) -> bool:
     """Return whether each entry of a run continues the one before it; so is a run of one entry."""
     for entry in range(run[0] + 1, run[1]):
-        if not is_further_reading(outline.values.kind[entry], outline.values.part[entry]):
+        if not is_further_reading(nested.values.kind[entry], nested.values.part[entry]):
             return False
     return True
 
@@ -301,10 +311,10 @@ def _of_kind(kinds: I1, run: tuple[int, int], kind: int) -> tuple[int, int]:
 
 @routine
 def _compare_cells(
-    outline: Outline, left: tuple[int, int], right: tuple[int, int], mode: int, folding: Folding
+    nested: NestedEvents, left: tuple[int, int], right: tuple[int, int], mode: int, folding: Folding
 ) -> tuple[int, int]:
     """Compare two runs of entries, of which at least one is a cell; as `cells.comparable_readings`."""
-    kinds = outline.values.kind
+    kinds = nested.values.kind
     if not reads_numbers(mode):
         kind = KIND_NUMBER if kinds[left[0]] == KIND_NUMBER and kinds[right[0]] == KIND_NUMBER else KIND_TEXT
         for start, stop in (left, right):
@@ -314,65 +324,70 @@ def _compare_cells(
     if left[0] == left[1] or right[0] == right[1]:
         return int64(FAILS), int64(0)
     return _compare_one(
-        outline, left[0], (right[0], right[0] + 1), int64(outline.name[right[0]]), mode, folding
+        nested, left[0], (right[0], right[0] + 1), int64(nested.name[right[0]]), mode, folding
     )
 
 
 @leaf
 def compare_pairs(
-    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
+    nested: NestedEvents,
+    scope: tuple[int, int],
+    names: tuple[int, int],
+    mode: int,
+    folding: Folding,
+    table: I8,
 ) -> tuple[int, int]:
-    """Return the verdict on the entries in `scope`, and the steps taken.
+    """Return the outcome on the entries in `scope`, and the steps taken.
 
     `mode` has the orders that pass, `IGNORES_CASE` and the like. `table` is from `pair_table`.
     """
     left = right = left_count = right_count = int64(0)
     for entry in range(scope[0], scope[1]):
-        name = outline.name[Index(entry)]
+        name = nested.name[Index(entry)]
         if name == names[0]:
             left, left_count = entry, left_count + 1
         if name == names[1]:
             right, right_count = entry, right_count + 1
-    verdict, steps = int64(FAILS), int64(0)
+    outcome, steps = int64(FAILS), int64(0)
     if left_count == 1 and right_count == 1:
-        verdict, steps = _compare_one(outline, left, (right, right + 1), names[1], mode, folding)
+        outcome, steps = _compare_one(nested, left, (right, right + 1), names[1], mode, folding)
     elif left_count > 0 and right_count > 0:
         runs = (left + 1 - left_count, left + 1), (right + 1 - right_count, right + 1)
-        if _is_one_cell(outline, runs[0]) and _is_one_cell(outline, runs[1]):
-            verdict, steps = _compare_cells(outline, runs[0], runs[1], mode, folding)
+        if _is_one_cell(nested, runs[0]) and _is_one_cell(nested, runs[1]):
+            outcome, steps = _compare_cells(nested, runs[0], runs[1], mode, folding)
         else:
-            verdict, steps = _compare_lists(outline, scope, names, mode, folding, table)
-    return verdict, steps + scope[1] - scope[0]
+            outcome, steps = _compare_lists(nested, scope, names, mode, folding, table)
+    return outcome, steps + scope[1] - scope[0]
 
 
 @kernel
 def compare_events(
-    outline: Outline,
+    nested: NestedEvents,
     first: int,
     comparisons: I4,
     needed: I8,
     folding: Folding,
     table: I8,
-    verdict: I1,
+    outcome: I1,
     steps: I8,
 ) -> tuple[int, bool]:
-    """Write ``verdict[i, k]`` for event ``first + i`` and the comparison ``c = needed[k]``.
+    """Write ``outcome[i, k]`` for event ``first + i`` and the comparison ``c = needed[k]``.
 
     ``comparisons[c]`` is two names and a mode, and the work is added to ``steps[c]``. Returns the number of
-    events done, which is less than asked for after `SLICE_STEPS`, and whether some verdict is `UNDECIDED`.
+    events done, which is less than asked for after `SLICE_STEPS`, and whether some outcome is `UNDECIDED`.
     """
     is_undecided, spent = False, 0
-    for row in range(verdict.shape[0]):
-        scope = outline.event_first[first + row], outline.event_stop[first + row]
+    for row in range(outcome.shape[0]):
+        scope = nested.event_first[first + row], nested.event_stop[first + row]
         for at in range(len(needed)):
             own = needed[at]
             names, mode = (int64(comparisons[own, 0]), int64(comparisons[own, 1])), int64(comparisons[own, 2])
-            verdict[row, at] = UNDECIDED
+            outcome[row, at] = UNDECIDED
             if scope[0] != FALLBACK:
-                verdict[row, at], more = compare_pairs(outline, scope, names, mode, folding, table)
+                outcome[row, at], more = compare_pairs(nested, scope, names, mode, folding, table)
                 steps[own] += TEST_STEPS + more
                 spent += more
-            is_undecided |= verdict[row, at] == UNDECIDED
+            is_undecided |= outcome[row, at] == UNDECIDED
         if spent > SLICE_STEPS:
             return row + 1, is_undecided
-    return verdict.shape[0], is_undecided
+    return outcome.shape[0], is_undecided

@@ -1,6 +1,6 @@
 """Lets a kernel have a test run in Python, such as one on stemmed words.
 
-The kernel records a *question* and gives its candidate the verdict `ASKED`. Python answers all questions and
+The kernel records a *question* and gives its candidate the outcome `ASKED`. Python answers all questions and
 runs the kernel again on those candidates. Questions are kept in a hash table for the length of a batch, so
 each is asked once, however many candidates need it.
 
@@ -65,8 +65,8 @@ def ask(questions: Questions, constant: int, test: int, position: int, row: int)
 
 @leaf
 def _screened(screens: Screens, at: int, text: tuple[U1, int, int], folding: Folding) -> int:
-    """Return the verdict of the screen at `at`; `UNDECIDED` if the text passes one that does not decide."""
-    verdict = HOLDS if screens.code[at + SCREEN_DECIDES] else UNDECIDED
+    """Return the outcome of the screen at `at`; `UNDECIDED` if the text passes one that does not decide."""
+    outcome = HOLDS if screens.code[at + SCREEN_DECIDES] else UNDECIDED
     at += SCREEN_PATTERNS
     is_found = False
     while screens.code[at] != 0:
@@ -74,24 +74,24 @@ def _screened(screens: Screens, at: int, text: tuple[U1, int, int], folding: Fol
         if not is_found:
             answer = like.confirm_like(text, screens.pattern, abs(item) - 1, folding)
             is_found = answer != like.FAILS
-            verdict = UNDECIDED if answer == like.UNDECIDED else verdict
+            outcome = UNDECIDED if answer == like.UNDECIDED else outcome
         if item < 0:
             if not is_found:
                 return FAILS
             is_found = False
         at += 1
-    return verdict
+    return outcome
 
 
 @routine
-def text_verdict(
+def text_outcome(
     text: tuple[U1, int, int],
     question: tuple[int, int, int, int],
     screens: Screens,
     questions: Questions,
     folding: Folding,
 ) -> tuple[int, int]:
-    """Return the verdict of a test on a text, and the steps of its program.
+    """Return the outcome of a test on a text, and the steps of its program.
 
     `question` is (constant, test, entry, row).
     """
@@ -102,9 +102,9 @@ def text_verdict(
         position = int64(NEW_TEST)
     # Checks of different shapes may share their constants. The screen is for the one that came first.
     elif screens.code[at + SCREEN_TEST] == test:
-        verdict, program = _screened(screens, at, text, folding), screens.code[at + SCREEN_PROGRAM]
-        if verdict != UNDECIDED:
-            return int64(verdict), steps
+        outcome, program = _screened(screens, at, text, folding), screens.code[at + SCREEN_PROGRAM]
+        if outcome != UNDECIDED:
+            return int64(outcome), steps
         if program == regex.NOT_COMPILED:
             position = int64(NEW_PROGRAM)
         elif program != regex.NO_PROGRAM:

@@ -26,14 +26,14 @@ class KnownChecks(NamedTuple):
     """What has been read and assembled so far."""
 
     check: I8  # by row: its first constant, shifted by `PROGRAM_BITS`, and its program; 0 until it is read
-    shape: I8  # the carrier predicates of assembled shapes, ascending
+    shape: I8  # the pseudo-predicates of assembled shapes, ascending
     program: I8  # of each of them
     shape_operator: int
     constants_operator: int
 
 
 @leaf
-def _carriers_of(row: int, source: CheckSource, known: KnownChecks) -> tuple[int, int]:
+def _pseudo_predicates_of(row: int, source: CheckSource, known: KnownChecks) -> tuple[int, int]:
     """Return the shape and the first constant of a row's check."""
     shape, constant = int64(NO_SHAPE), int64(0)
     first = source.literal_start[int64(source.clause_start[row]) >> 1]
@@ -72,7 +72,7 @@ def find_checks(
     for at in range(first, len(rows)):
         check = known.check[rows[at]]
         if check == 0:
-            shape, constant = _carriers_of(rows[at], source, known)
+            shape, constant = _pseudo_predicates_of(rows[at], source, known)
             program = int64(HOLDS)
             if shape != NO_SHAPE:
                 place = _place_of(shape, known.shape)
@@ -82,6 +82,6 @@ def find_checks(
             check = known.check[rows[at]] = constant << PROGRAM_BITS | program + _PROGRAM_BASE
         candidates.program[at] = (check & (1 << PROGRAM_BITS) - 1) - _PROGRAM_BASE
         candidates.first_constant[at] = check >> PROGRAM_BITS
-        candidates.verdict[at] = ASKED
+        candidates.outcome[at] = ASKED
         has_check |= candidates.program[at] != HOLDS
     return len(rows), int64(NO_SHAPE), has_check

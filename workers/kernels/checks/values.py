@@ -156,7 +156,7 @@ def value_holds(
 
 @routine
 def fits_pattern(text: Value, data: U1, pattern: Value, heap: U1, ignores_case: int, scratch: Scratch) -> int:
-    """Return the verdict of a folded LIKE pattern."""
+    """Return the outcome of a folded LIKE pattern."""
     (_, start, _, stop), (_, at, _, end), encoded = text, pattern, scratch.pattern
     if end - at + 2 > len(encoded):
         return UNDECIDED
@@ -182,7 +182,7 @@ def fits_pattern(text: Value, data: U1, pattern: Value, heap: U1, ignores_case: 
 
 @routine
 def has_phrase(text: Value, data: U1, phrase: Value, heap: U1, ignores_case: int, scratch: Scratch) -> int:
-    """Return the verdict of ``contains words``: the spaced words fit the spaced phrase between two stars."""
+    """Return the outcome of ``contains words``: the spaced words fit the spaced phrase between two stars."""
     (_, start, _, stop), (_, first, _, last) = text, phrase
     encoded, spaced = scratch.pattern, scratch.text
     # Spacing doubles a size at most, and folding adds half.

@@ -11,7 +11,7 @@ KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT = 0, 1, 2
 KIND_UNCONVERTED = 3
 """A token, ``data[whole:stop]``, that Python has yet to convert."""
 KIND_NULL, KIND_OBJECT, KIND_ARRAY = 4, 5, 6
-"""Only in outlines. The contents of a container follow it, up to the entry `stop`."""
+"""Only in `NestedEvents`. The contents of a container follow it, up to the entry `stop`."""
 
 FALLBACK = -1
 """In `event_first`: the event is left to the plain decoder."""

@@ -5,7 +5,8 @@ else is validated and counted, so that whether an event is accepted never depend
 scanner refuses nothing itself: an event that is malformed, exceeds a limit, violates the schema or repeats a
 key is left to the plain decoder.
 
-For attributes flagged `STRUCTURE`, nulls, objects and arrays become entries too (`workers.checks.outline`).
+For attributes flagged `STRUCTURE`, nulls, objects and arrays become entries too
+(`workers.checks.nested_reader`).
 """
 
 from typing import NamedTuple

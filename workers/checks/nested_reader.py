@@ -1,4 +1,4 @@
-"""Reads a batch's *outline*: the values that checks need, with the nulls, objects and arrays around them.
+"""Reads the values that checks need from a batch, with the nulls, objects and arrays around them.
 
 Documents are scanned a second time for it, so that catalogues without checks pay nothing.
 """
@@ -8,13 +8,13 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
-from pubsub_cluster.workers.events.outlines import outline_of_columns, outline_of_rows
+from pubsub_cluster.workers.events.nested_events import nested_from_columns, nested_from_rows
 from pubsub_cluster.workers.events.scan_fallback import convert_values
 from pubsub_cluster.workers.events.scanner import Scanner
-from pubsub_cluster.workers.kernels.checks.instructions import Outline
+from pubsub_cluster.workers.kernels.checks.instructions import NestedEvents
 
 
-class OutlineReader:
+class NestedReader:
     """Reads the attributes that were asked for with `want`."""
 
     def __init__(self, schema: Schema, limits: Limits) -> None:
@@ -22,7 +22,7 @@ class OutlineReader:
         self._scanner = Scanner(self._names, wants_all=False, wants_structure=True)
         self._numbers: dict[str, int] = {}
         self._structured: set[str] = set()
-        self._last: tuple[FlatBatch, Outline] | None = None  # single events refill the same arrays
+        self._last: tuple[FlatBatch, NestedEvents] | None = None  # single events refill the same arrays
 
     def want(self, name: str, with_structure: bool = False) -> int:
         """Return the number that an attribute's entries will have."""
@@ -34,15 +34,15 @@ class OutlineReader:
             self._structured.add(name)
         return self._numbers[name]
 
-    def read(self, batch: EventBatch) -> Outline:
-        """Return the outline of a batch, valid until the next call."""
+    def read(self, batch: EventBatch) -> NestedEvents:
+        """Return a batch's events with their structure, valid until the next call."""
         if batch.documents is None:
-            return outline_of_columns(batch.raw, self._numbers, self._structured)
+            return nested_from_columns(batch.raw, self._numbers, self._structured)
         data, offsets, batch_format = batch.documents
         flat, left = self._scanner.scan(data, offsets, batch_format)
         if self._last is not None and self._last[0] is flat:
             return self._last[1]
         if left:
             flat = convert_values(flat, memoryview(data), batch_format, self._names)
-        self._last = flat, outline_of_rows(flat)
+        self._last = flat, nested_from_rows(flat)
         return self._last[1]

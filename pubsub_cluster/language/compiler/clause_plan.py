@@ -1,10 +1,10 @@
 """Works out the clauses of a rule once for all rules that have the same connectives.
 
-An *outline* is a rule without its predicates, as a string. It lists the operands of an AND in prefix order::
+A *formula* is a rule without its predicates, as a string. It lists the operands of an AND in prefix order::
 
     kind = 'bike' AND NOT (price > 5 OR sold = TRUE)        a!&|aa))
 
-Outlines are strings because joining two and looking one up then take no Python code.
+Formulas are strings because joining two and looking one up then take no Python code.
 """
 
 from array import array
@@ -14,7 +14,7 @@ from itertools import chain
 from typing import Final
 
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.checks.storage import CONSTANTS, with_carriers
+from pubsub_cluster.language.checks.storage import CONSTANTS, with_pseudo_predicates
 from pubsub_cluster.language.compiler.canonical import Literal
 from pubsub_cluster.language.compiler.normalise import Node, Predicates, joined
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
@@ -26,14 +26,14 @@ DERIVED: Final = "d"
 """Any other predicate: a term of a search, a phrase in several fields, or one that a check implies."""
 NOT, AND, OR, END = "!", "&", "|", ")"
 CHECK, ARRAY = "o", "e"
-"""Markers, not operands: the rule has a check, and a third carrier names the array of its ANY."""
+"""Markers, not operands: the rule has a check, and a third pseudo-predicate names the array of its ANY."""
 SYNTAX: Final = "?"
 """A marker, not an operand: a search of the rule has unusual syntax, so the linter must read its text."""
 
 _AND_OF_TWO: Final = -4  # in `NormalForm.program`
 
 
-class Arrangement:
+class ClausePlan:
     """How the predicates of a form combine. A *position* is an index into these predicates.
 
     Attributes
@@ -45,8 +45,8 @@ class Arrangement:
     is_program : bool
     has_syntax : bool
         See `SYNTAX`.
-    carrier_at : int
-        The position of the carrier of a check's constants, or -1.
+    pseudo_predicate_at : int
+        The position of the pseudo-predicate of a check's constants, or -1.
     required : list of list of int
         For each clause, the positions of the predicates that must hold.
     always_at : int
@@ -57,15 +57,15 @@ class Arrangement:
         join into an array. A program counts as one clause.
     """
 
-    def __init__(self, form: NormalForm, outline: str) -> None:
-        self._form, self._outline = form, outline
+    def __init__(self, form: NormalForm, formula: str) -> None:
+        self._form, self._formula = form, formula
         self.clauses, self.program = form.clauses, form.program
-        self.is_plain = outline == ATOM * len(form.predicates)
+        self.is_plain = formula == ATOM * len(form.predicates)
         self.is_program = form.clauses is None
-        self.has_syntax = SYNTAX in outline
-        self.has_negation = NOT in outline
+        self.has_syntax = SYNTAX in formula
+        self.has_negation = NOT in formula
         roles = [one.text_operator for one in form.predicates]
-        self.carrier_at = roles.index(CONSTANTS) if CHECK in outline else -1
+        self.pseudo_predicate_at = roles.index(CONSTANTS) if CHECK in formula else -1
         self.required = [[code >> 1 for code in clause if not code & 1] for clause in form.clauses or ()]
         first, *others = self.required or [[]]
         self.always_at = min(set(first).intersection(*others), default=-1)
@@ -74,32 +74,32 @@ class Arrangement:
         self.clause_sizes = array("i", map(len, stored)).tobytes()
 
     @cached_property
-    def with_one_more(self) -> Arrangement:
-        """The arrangement after `with_required`."""
-        return Arrangement(with_required(self._form, _stand_in(0)), self._outline + DERIVED)
+    def with_one_more(self) -> ClausePlan:
+        """The clause plan after `with_required`."""
+        return ClausePlan(with_required(self._form, _stand_in(0)), self._formula + DERIVED)
 
 
-def arrangement_of(limits: Limits, outline: str, positions: tuple[int, ...] = ()) -> Arrangement | None:
-    """Return an outline's arrangement; None if it has no predicate, or if some are folded away.
+def clause_plan_of(limits: Limits, formula: str, positions: tuple[int, ...] = ()) -> ClausePlan | None:
+    """Return a formula's clause plan; None if it has no predicate, or if some are folded away.
 
     If predicates repeat, `positions` numbers them from left to right: (0, 1, 0) for ``a AND (b OR a)``.
     """
-    positions = positions or tuple(range(outline.count(ATOM) + outline.count(DERIVED)))
+    positions = positions or tuple(range(formula.count(ATOM) + formula.count(DERIVED)))
     count = len(set(positions))
-    form = normalise_outline(outline, map(_stand_in, positions), EMPTY_SCHEMA, limits)
+    form = normalise_formula(formula, map(_stand_in, positions), EMPTY_SCHEMA, limits)
     if not count or len(form.predicates) < count:
         return None
-    if CHECK in outline:
-        form = with_carriers(form, b"", (), ("array", "0") if ARRAY in outline else ())
-    return Arrangement(form, outline)
+    if CHECK in formula:
+        form = with_pseudo_predicates(form, b"", (), ("array", "0") if ARRAY in formula else ())
+    return ClausePlan(form, formula)
 
 
-def normalise_outline(
-    outline: str, predicates: Iterable[Predicate], schema: Schema, limits: Limits
+def normalise_formula(
+    formula: str, predicates: Iterable[Predicate], schema: Schema, limits: Limits
 ) -> NormalForm:
-    """Do what `normalise` does, for an outline and its predicates from left to right; add no check."""
+    """Do what `normalise` does, for a formula and its predicates from left to right; add no check."""
     found = Predicates(schema, limits)
-    operands = _operands(iter(outline), iter(predicates), found, False)
+    operands = _operands(iter(formula), iter(predicates), found, False)
     return found.normal_form(joined(True, operands))
 
 

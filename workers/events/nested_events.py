@@ -1,4 +1,4 @@
-"""Presents scanned rows and columns as an `Outline`, which the kernels of checks and comparisons read."""
+"""Presents scanned rows and columns as `NestedEvents`, which the kernels of checks and comparisons read."""
 
 from collections.abc import Iterator, Mapping, Set
 from typing import Any
@@ -9,7 +9,7 @@ from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
-from pubsub_cluster.workers.kernels.checks.instructions import Outline, Values
+from pubsub_cluster.workers.kernels.checks.instructions import NestedEvents, Values
 from pubsub_cluster.workers.kernels.parsing.entries import (
     FALLBACK,
     FURTHER_READING,
@@ -26,21 +26,21 @@ _ENTRY = np.dtype(
 _RANK_BITS = 32
 
 
-def outline_of_rows(flat: FlatBatch) -> Outline:
+def nested_from_rows(flat: FlatBatch) -> NestedEvents:
     """Return scanned rows as they are. Events with integers beyond 64 bits are left to Python."""
     first = flat.event_first
     if flat.wide:
         first = first.copy()
         first[flat.event_stop.searchsorted(list(flat.wide), "right")] = FALLBACK
         first = frozen(first)
-    return Outline(
+    return NestedEvents(
         first, flat.event_stop, flat.name, Values(flat.kind, flat.whole, flat.part, flat.stop), flat.data
     )
 
 
-def outline_of_columns(
+def nested_from_columns(
     raw: RawBatch, numbers: Mapping[str, int], structured: Set[str] = frozenset()
-) -> Outline:
+) -> NestedEvents:
     """Arrange columns as documents: values become an array, and dotted names objects.
 
     Only the attributes in `numbers` are taken, and only those in `structured` get their arrays and objects.
@@ -97,7 +97,7 @@ def outline_of_columns(
     first = bounds[:-1].copy()
     first[[each.event for wide in (raw.wide or {}).values() for each in wide]] = FALLBACK
     values = Values._make(map(frozen, (kind, whole, part, stop)))
-    return Outline(
+    return NestedEvents(
         frozen(first), frozen(bounds[1:]), frozen(numbered), values, frozen(np.concatenate(texts.buffers))
     )
 
