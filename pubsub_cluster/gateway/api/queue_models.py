@@ -1,6 +1,6 @@
 """The bodies of the queue routes. They are msgspec types, so the protocol's limits are defined only once."""
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -88,49 +88,29 @@ class LastError(Struct):
     message: str
 
 
-class ShownWebhook(Struct):
-    """A webhook's settings, with only the origin of its `url` and the names of its `headers`."""
-
-    url: str
-    body: Literal["notification", "event"]
-    batch_max: int
-    headers: list[str]
-    timeout_s: float
-    concurrency: int
-    dead_letter_statuses: list[int]
-    digest_max: int
+def _shown(kind: type[Struct], name: str, summary: str, **other_types: Any) -> Any:
+    """Return the model of settings in a reply, which has them all. A field whose type is None is left out."""
+    types = {one.name: one.type for one in msgspec.structs.fields(kind)} | other_types
+    fields = [(field, one) for field, one in types.items() if one is not None]
+    return msgspec.defstruct(name, fields, namespace={"__doc__": summary})
 
 
-class QueueSummary(Struct, kw_only=True):
+ShownWebhook: Any = _shown(
+    Webhook,
+    "ShownWebhook",
+    "A webhook's settings, with only the origin of its `url` and the names of its `headers`.",
+    headers=list[str],
+)
+_ShownSettings: Any = _shown(QueueSettings, "ShownSettings", "", owners=None, webhook=ShownWebhook | None)
+
+
+class QueueSummary(_ShownSettings, kw_only=True):  # type: ignore[misc, call-arg]
     """A queue's settings and figures."""
 
     tenant: str
     name: str
-    owner_prefix: str | None
-    include: list[Literal["metadata", "expr"]]
-    attempts_max: int
-    on_full: Literal["refuse", "drop_oldest"]
-    backlog_max: int
-    digest_s: float
-    digest_at: str | None
-    time_zone: str
-    key: str | list[str] | None
-    key_ttl_s: float | None
-    cooldown_s: float
-    repeat: bool
-    notify_cleared: bool
-    hold_s: float | None
-    order_by: str | None
-    notify_once: bool
-    notify_new: bool
-    watch: str | list[str] | None
-    order_ttl_s: float | None
-    event_time: bool
-    silence_s: float | None
-    outage_s: float | None
     problems: Annotated[dict[str, str], Meta(description="A sentence for each, by code; the worst first.")]
     in_outage: Annotated[bool, Meta(description="No key has matched for `outage_s`.")]
-    webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the queue hands out and posts nothing.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]
     leased: int
