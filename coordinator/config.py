@@ -2,7 +2,7 @@
 
 import os
 import re
-from annotationlib import Format, get_annotations
+from annotationlib import get_annotations
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -188,11 +188,11 @@ class ClusterConfig:
     site_credentials: str | None = None
 
     def __post_init__(self) -> None:
-        for name, kind in get_annotations(ClusterConfig, format=Format.STRING).items():
+        for name, kind in get_annotations(ClusterConfig).items():
             given = getattr(self, name)
-            if kind == "bool" or (kind == "bool | None" and given not in (None, "")):
+            if kind is bool or (kind == bool | None and given not in (None, "")):
                 object.__setattr__(self, name, flag(name, given))
-            elif kind == "bool | None":  # an empty environment variable has chosen nothing
+            elif kind == bool | None:  # an empty environment variable has chosen nothing
                 object.__setattr__(self, name, None)
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:
             raise StartError(

@@ -2,13 +2,11 @@
 
 from typing import Annotated
 
+from msgspec import Meta
+
 from pubsub_cluster.coordinator.access import rules
 from pubsub_cluster.coordinator.handlers.status import greeting
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
-from pubsub_cluster.coordinator.requests.fields import (
-    integer,
-    is_true,
-)
 from pubsub_cluster.protocol.access import Role
 from pubsub_cluster.protocol.messages import MISSED_MAX, Op
 from pubsub_cluster.protocol.replies import Greeting, Identity, Pong, Result
@@ -20,7 +18,7 @@ class Hello(Request[Greeting], frozen=True):
 
     client: object
     version: object
-    replies: Annotated[bool, is_true] = False
+    replies: bool = False
 
     def handle(self, call: Call) -> Greeting:
         parts = call.parts
@@ -42,11 +40,9 @@ class Hello(Request[Greeting], frozen=True):
 class Ping(Request[Pong], frozen=True):
     """Counts a listener's losses, sends the mark that it asks for, or hurries the batch of a sender."""
 
-    mark: Annotated[bool, is_true] = False
-    missed: Annotated[
-        int, integer(0, MISSED_MAX, "`missed` must be a count of notifications", MISSED_MAX)
-    ] = 0
-    hurry: Annotated[bool, is_true] = False
+    mark: bool = False
+    missed: Annotated[int, Meta(ge=0, le=MISSED_MAX)] = 0
+    hurry: bool = False
 
     def handle(self, call: Call) -> Pong:
         if self.hurry and Role.PUBLISHER in call.who.roles:

@@ -89,7 +89,7 @@ class Declaration:
         return kind
 
     @cached_property
-    def _reader(self) -> HeaderReader:
+    def _reader(self) -> HeaderReader[Request[Any]]:
         return HeaderReader(self.kind)
 
     @cached_property
@@ -108,7 +108,7 @@ class Declaration:
 
     def read(self, header: dict[str, Any]) -> Request[Any]:
         """Return the request; raise `CallerError` for an invalid value."""
-        return self.kind(**self._reader.values(header))
+        return self._reader.read(header)
 
     def permission(self, header: Mapping[str, Any]) -> Permission:
         """Return what its sender needs. The header's values need not be valid."""

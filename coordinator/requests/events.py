@@ -1,28 +1,26 @@
 """Requests that publish events, keep a publisher's place in its source, or show recent events."""
 
-from typing import Annotated
+from typing import Annotated, NoReturn
 
 import msgspec
+from msgspec import Meta
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.coordinator.access import rules
 from pubsub_cluster.coordinator.queues.store.bookmarks import BOOKMARK_LENGTH_MAX, BOOKMARKS_MAX, digest_of
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
-from pubsub_cluster.coordinator.requests.fields import (
-    Inline,
-    converted,
-    integer,
-    or_null,
-)
+from pubsub_cluster.coordinator.requests.fields import Inline, converted
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol import replies
 from pubsub_cluster.protocol.messages import Op, PublishHeader, query_words
 
+_Time = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
-def _time(name: str) -> object:
-    return integer(0, INT64_MAX, f"`{name}` must be 0 or a time from a previous reply", INT64_MAX)
+
+def _unreadable(_header: object) -> NoReturn:
+    raise ProtocolError("the header of a publish request cannot be read")
 
 
 @Declaration(Op.PUBLISH, rules.PUBLISHER, Effect.WORK)
@@ -33,16 +31,16 @@ class Publish(Request[replies.Published], frozen=True):
     `PublishHandler`. Only a header that could not be decoded arrives here.
     """
 
-    header: Annotated[PublishHeader, Inline(lambda _: None)]
+    header: Annotated[PublishHeader, Inline(_unreadable)]
 
     def handle(self, call: Call) -> None:
-        raise ProtocolError("the header of a publish request cannot be read")
+        _unreadable(self.header)
 
 
 class _Exchange(msgspec.Struct, frozen=True):
     values: Annotated[
-        dict[str, Annotated[str, msgspec.Meta(max_length=BOOKMARK_LENGTH_MAX)] | None],
-        msgspec.Meta(max_length=BOOKMARKS_MAX),
+        dict[str, Annotated[str, Meta(max_length=BOOKMARK_LENGTH_MAX)] | None],
+        Meta(max_length=BOOKMARKS_MAX),
     ]
     epoch: str = ""
 
@@ -75,7 +73,7 @@ class Sample(Request[replies.CurrentSchema], frozen=True):
 class History(Request[replies.Timeline], frozen=True):
     """Returns throughput and latency per second."""
 
-    since: Annotated[int, _time("since")] = 0
+    since: _Time = 0
 
     def handle(self, call: Call) -> replies.Timeline:
         return call.parts.activity.history(call.who.scope.tenant, self.since)
@@ -85,11 +83,12 @@ class History(Request[replies.Timeline], frozen=True):
 class Tail(Request[replies.LatestEvents], frozen=True):
     """Returns a sample of the latest events that pass a filter."""
 
-    after: Annotated[int, _time("after")] = 0
-    text: Annotated[list[str] | None, or_null(query_words)] = None
+    after: _Time = 0
+    text: object = None
     id: object = None
     owner: object = None
 
     def handle(self, call: Call) -> replies.LatestEvents:
-        parts, tenant, words = call.parts, call.who.scope.tenant, tuple(self.text or ())
+        parts, tenant = call.parts, call.who.scope.tenant
+        words = () if self.text is None else tuple(query_words(self.text))
         return parts.activity.tail(parts.registry, tenant, self.after, words, self.id, self.owner)

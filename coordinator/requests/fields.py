@@ -1,15 +1,12 @@
-"""Reads a request's header into its struct.
+"""Reads a request's header into its struct, whose annotations give the types and limits for msgspec to check.
 
-A field has one of three forms:
+Two kinds of field are not checked here:
 
-- ``Annotated[int, check]``, where ``check(value)`` returns the typed value or raises the client's error;
-- ``Annotated[SomeStruct, Inline(read)]``, for header fields that are read and passed on together;
-- ``object``, for a value that is validated where it is used, such as a name against the cluster's limits.
-
-msgspec's own validation cannot replace the checks: their codes, `seen` and `limit` are released.
+- ``object``, for a value that is validated where it is used, such as a name against the cluster's limits;
+- ``Annotated[SomeStruct, Inline(read)]``, for header fields that are read and passed on together.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, get_args
 
 import msgspec
@@ -27,96 +24,35 @@ class Inline(NamedTuple):
     read: Callable[[dict[str, Any]], object]
 
 
-class HeaderReader:
+class HeaderReader[Kind: msgspec.Struct]:
     """The names of a struct's header fields, and the conversion of a header that has the right names."""
 
-    def __init__(self, kind: type[msgspec.Struct]) -> None:
-        self._checks: dict[str, Callable[[Any], object] | None] = {}
+    def __init__(self, kind: type[Kind]) -> None:
+        self._kind = kind
         self._inline: dict[str, Inline] = {}
         flat: list[msgspec.structs.FieldInfo] = []
         for field in msgspec.structs.fields(kind):
-            if field.type is not object and not hasattr(field.type, "__metadata__"):
-                raise TypeError(f"nothing checks the type of {kind.__name__}.{field.name}")
-            inner, check = get_args(field.type) or (object, None)
-            if isinstance(check, Inline):
-                self._inline[field.name] = check
-                flat += [one for one in msgspec.structs.fields(inner) if one.name not in ENVELOPE]
-            else:
-                self._checks[field.name] = check
-                flat.append(field)
+            match get_args(field.type):
+                case inner, Inline() as inline:
+                    self._inline[field.name] = inline
+                    flat += [one for one in msgspec.structs.fields(inner) if one.name not in ENVELOPE]
+                case _:
+                    flat.append(field)
         required = frozenset(field.name for field in flat if field.required)
         self.fields = Fields(required, frozenset(field.name for field in flat) - required)
 
-    def values(self, header: dict[str, Any]) -> dict[str, object]:
-        """Return the struct's arguments; raises `CallerError`."""
-        values = {}
-        for name, check in self._checks.items():
-            if name in header:
-                values[name] = header[name] if check is None else check(header[name])
-        for name, inline in self._inline.items():
-            values[name] = inline.read(header)
-        return values
+    def read(self, header: dict[str, Any]) -> Kind:
+        """Return the struct; raises `CallerError`."""
+        inlined = {name: inline.read(header) for name, inline in self._inline.items()}
+        return read_fields(header | inlined, self._kind, "request", ProtocolError)
 
 
 def converted(kind: type[msgspec.Struct], what: str) -> Inline:
-    """Let msgspec check the types and limits of `kind`."""
+    """Read options that users give themselves, so that a mistake is a `CallerError` about `what`."""
     return Inline(lambda header: read_fields(header, kind, what))
 
 
-def integer(least: int, most: int | None, condition: str, limit: object = None) -> Callable[[Any], int]:
-    """Return a check of an integer; `condition` and `limit` are those of its error."""
-
-    def check(value: Any) -> int:
-        if type(value) is not int or value < least or (most is not None and value > most):
-            raise ProtocolError(condition, seen=value, limit=limit)
-        return value
-
-    return check
-
-
-def in_range(name: str, least: int, most: int) -> Callable[[Any], int]:
-    """Return a check of an integer whose error gives the range."""
-    return integer(least, most, f"`{name}` must be an integer in range", f"{least} to {most}")
-
-
-def boolean(name: str) -> Callable[[Any], bool]:
-    """Return a check that refuses all but true and false."""
-
-    def check(value: Any) -> bool:
-        if type(value) is not bool:
-            raise ProtocolError(f"`{name}` must be true or false", seen=value)
-        return value
-
-    return check
-
-
-def is_true(value: Any) -> bool:
-    """Read a flag for which any other value counts as false."""
-    return value is True
-
-
-def one_of(choices: tuple[str, ...], condition: str) -> Callable[[Any], str]:
-    """Return a check of a choice."""
-
-    def check(value: Any) -> str:
-        if value not in choices:
-            raise ProtocolError(condition, seen=value, limit=list(choices))
-        return str(value)
-
-    return check
-
-
-def a_list(condition: str) -> Callable[[Any], list[Any]]:
-    """Return a check of a list. Its items are not checked, because each may fail alone."""
-
-    def check(value: Any) -> list[Any]:
-        if not isinstance(value, list):
-            raise ProtocolError(condition, seen=type(value).__name__)
-        return value
-
-    return check
-
-
-def or_null[Value](check: Callable[[Any], Value]) -> Callable[[Any], Value | None]:
-    """Return a check that also accepts null."""
-    return lambda value: None if value is None else check(value)
+def check_choice(value: object, choices: Sequence[str], condition: str) -> None:
+    """Refuse an unknown choice with a list of the known ones, which msgspec's error lacks."""
+    if value not in choices:
+        raise ProtocolError(condition, seen=value, limit=list(choices))

@@ -2,29 +2,17 @@
 
 from typing import Annotated, Any
 
+from msgspec import Meta
+
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.coordinator.access import rules
 from pubsub_cluster.coordinator.handlers.stats import stats
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
-from pubsub_cluster.coordinator.requests.fields import (
-    integer,
-    one_of,
-    or_null,
-)
+from pubsub_cluster.coordinator.requests.fields import check_choice
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol import replies
 from pubsub_cluster.protocol.messages import COUNTED_ITEMS, COUNTED_ITEMS_MAX, STATS_KINDS, Op
-
-_top = integer(1, COUNTED_ITEMS_MAX, "`top` must be an integer in the allowed range", COUNTED_ITEMS_MAX)
-
-
-def _names(value: Any) -> list[Any]:
-    if not (isinstance(value, list) and len(value) <= COUNTED_ITEMS_MAX):
-        raise ProtocolError(
-            "`names` must be a list within the length limit", seen=value, limit=COUNTED_ITEMS_MAX
-        )
-    return value
 
 
 @Declaration(Op.STATUS, rules.OPERATOR, Effect.REPEATABLE)
@@ -54,11 +42,12 @@ class Status(Request[replies.Report], frozen=True):
 class Stats(Request[replies.Counters], frozen=True):
     """Returns the counters of the named, or the `top`, subscriptions, owners or groups."""
 
-    kind: Annotated[str, one_of(STATS_KINDS, "unknown kind of counters")]
-    top: Annotated[int, _top] = COUNTED_ITEMS
-    names: Annotated[list[Any] | None, or_null(_names)] = None
+    kind: str
+    top: Annotated[int, Meta(ge=1, le=COUNTED_ITEMS_MAX)] = COUNTED_ITEMS
+    names: Annotated[list[Any], Meta(max_length=COUNTED_ITEMS_MAX)] | None = None
 
     def handle(self, call: Call) -> Steps[replies.Counters]:
+        check_choice(self.kind, STATS_KINDS, "unknown kind of counters")
         named_by, what = (int, "numbers") if self.kind == "group" else (str, "strings")
         if any(type(name) is not named_by for name in self.names or ()):
             raise ProtocolError(f"{self.kind} names must be {what}", seen=self.names)

@@ -1,7 +1,6 @@
 """Requests of live listeners and durable receivers."""
 
 import time
-from typing import Annotated
 
 from msgspec import UNSET
 
@@ -10,9 +9,6 @@ from pubsub_cluster.coordinator.access import rules
 from pubsub_cluster.coordinator.listeners.listeners import stream_of
 from pubsub_cluster.coordinator.queues.store.command_log import digest_of
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
-from pubsub_cluster.coordinator.requests.fields import (
-    is_true,
-)
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol import replies
 from pubsub_cluster.protocol.messages import Op
@@ -33,8 +29,8 @@ class Listen(Request[replies.Listening], frozen=True):
     owner: object = None
     durable: object = None
     window: object = None
-    records: Annotated[bool, is_true] = False
-    bulk: Annotated[bool, is_true] = False
+    records: bool = False
+    bulk: bool = False
     unmatched: object = UNSET
     all: object = UNSET
 

@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Annotated, Any
 
-from msgspec import UNSET
+from msgspec import UNSET, Meta
 from msgspec.structs import asdict
 
 from pubsub_cluster.base.errors import ProtocolError
@@ -11,10 +11,7 @@ from pubsub_cluster.coordinator.access import rules
 from pubsub_cluster.coordinator.handlers.resize import resize
 from pubsub_cluster.coordinator.queues.store.command_log import digest_of
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
-from pubsub_cluster.coordinator.requests.fields import (
-    integer,
-    one_of,
-)
+from pubsub_cluster.coordinator.requests.fields import check_choice
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
 from pubsub_cluster.language.schema import extensions
 from pubsub_cluster.protocol import replies
@@ -32,12 +29,13 @@ from pubsub_cluster.protocol.messages import TUNE_ACTIONS, Op
 class Tune(Request[replies.Report], frozen=True):
     """Carries out ``pubsub-cluster tune ACTION``."""
 
-    action: Annotated[str, one_of(TUNE_ACTIONS, "unknown tune action")]
+    action: str
     name: object = None
     value: object = None
     path: object = None
 
     def handle(self, call: Call) -> replies.Report:
+        check_choice(self.action, TUNE_ACTIONS, "unknown tune action")
         answer = partial(
             call.parts.tune_handler.answer, _digest(call), self.action, self.name, self.value, self.path
         )
@@ -57,10 +55,11 @@ class Tune(Request[replies.Report], frozen=True):
 class Schema(Request[replies.CurrentSchema], frozen=True):
     """Shows or extends the schema."""
 
-    action: Annotated[str, one_of(("show", *extensions.RULES), "unknown schema action")]
+    action: str
     definition: object = UNSET
 
     def handle(self, call: Call) -> replies.CurrentSchema:
+        check_choice(self.action, ("show", *extensions.RULES), "unknown schema action")
         is_change = self.action != "show"
         if is_change is (self.definition is UNSET):
             needs = "needs a" if is_change else "takes no"
@@ -79,8 +78,8 @@ class Schema(Request[replies.CurrentSchema], frozen=True):
 class Resize(Request[replies.Done], frozen=True):
     """Starts to change the number of workers."""
 
-    shards: Annotated[int, integer(1, None, "`shards` must be a positive integer")]
-    replicas: Annotated[int, integer(1, None, "`replicas` must be a positive integer")]
+    shards: Annotated[int, Meta(ge=1)]
+    replicas: Annotated[int, Meta(ge=1)]
 
     def handle(self, call: Call) -> replies.Done:
         parts = call.parts
@@ -94,11 +93,9 @@ class Backup(Request[replies.JobStarted], frozen=True):
 
     path: object
     credentials: object = True
-    full: object = True
+    full: bool = True
 
     def handle(self, call: Call) -> replies.JobStarted:
-        if type(self.full) is not bool:
-            raise ProtocolError("`full` must be true or false", seen=self.full)
         if self.full and self.credentials is False:
             raise ProtocolError(
                 "a full backup cannot leave out the credentials",

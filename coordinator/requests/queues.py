@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Annotated, Any
 
-from msgspec import UNSET, DecodeError, json
+from msgspec import UNSET, DecodeError, Meta, json
 from msgspec.structs import replace
 
 from pubsub_cluster.base.errors import CallerError, ForbiddenError, ProtocolError, UnknownIdError
@@ -12,14 +12,7 @@ from pubsub_cluster.base.tenants import Scope, check_label, qualified
 from pubsub_cluster.coordinator.access import rules
 from pubsub_cluster.coordinator.handlers import explain
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
-from pubsub_cluster.coordinator.requests.fields import (
-    Inline,
-    boolean,
-    converted,
-    in_range,
-    one_of,
-    or_null,
-)
+from pubsub_cluster.coordinator.requests.fields import Inline, check_choice, converted
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.protocol import queues, replies
@@ -36,11 +29,9 @@ from pubsub_cluster.protocol.queues import (
     read_fields,
 )
 
-_known_action = one_of(ACTIONS, "no such action for queues")
-
 
 def _action(header: dict[str, Any]) -> QueueAction:
-    _known_action(header["action"])
+    check_choice(header["action"], ACTIONS, "no such action for queues")
     return QueueAction(**{name: header[name] for name in QueueAction.__struct_fields__ if name in header})
 
 
@@ -129,8 +120,8 @@ class Explain(Request[replies.Explained], frozen=True):
     """Says what the queues would do with the event in the buffer, if a subscription's expression `holds`."""
 
     id: object
-    holds: Annotated[bool, boolean("holds")]
-    at: Annotated[int | None, or_null(in_range("at", INT64_MIN, INT64_MAX - 1))] = None
+    holds: bool
+    at: Annotated[int, Meta(ge=INT64_MIN, le=INT64_MAX - 1)] | None = None
 
     def handle(self, call: Call) -> Steps[replies.Explained]:
         parts, scope, registry = call.parts, call.who.scope, call.parts.registry

@@ -2,6 +2,8 @@
 
 from typing import Annotated, Any
 
+from msgspec import Meta
+
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.coordinator.access import rules
@@ -10,15 +12,7 @@ from pubsub_cluster.coordinator.handlers.describe import describe, list_page, ro
 from pubsub_cluster.coordinator.handlers.search import search
 from pubsub_cluster.coordinator.handlers.sets import sets
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
-from pubsub_cluster.coordinator.requests.fields import (
-    a_list,
-    boolean,
-    converted,
-    in_range,
-    integer,
-    is_true,
-    or_null,
-)
+from pubsub_cluster.coordinator.requests.fields import converted
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol import replies
@@ -31,23 +25,16 @@ from pubsub_cluster.protocol.messages import (
 )
 from pubsub_cluster.protocol.sets import ApplyFields
 
-_Items = Annotated[list[Any], a_list("the items of a change request must be a JSON list")]
-_retained = integer(
-    0,
-    RETAINED_PER_REPLY_MAX,
-    "`retained` must be the maximum number of retained events to return per subscription",
-    f"0 to {RETAINED_PER_REPLY_MAX}",
-)
-_cursor = integer(0, INT64_MAX, "`after` must be the `next` value of a previous page", INT64_MAX)
-_page_size = in_range("limit", 1, LISTED_MAX)
+_Cursor = Annotated[int, Meta(ge=0, le=INT64_MAX)]
+_PageSize = Annotated[int, Meta(ge=1, le=LISTED_MAX)]
 
 
 @Declaration(Op.SUBSCRIBE, rules.SUBSCRIBER, Effect.WORK)
 class Subscribe(Request[replies.Changed], frozen=True):
     """Adds subscriptions."""
 
-    items: _Items
-    retained: Annotated[int, _retained] = RETAINED_DEFAULT
+    items: list[Any]
+    retained: Annotated[int, Meta(ge=0, le=RETAINED_PER_REPLY_MAX)] = RETAINED_DEFAULT
 
     def handle(self, call: Call) -> Reply | None:
         handler = call.parts.change_handler
@@ -58,7 +45,7 @@ class Subscribe(Request[replies.Changed], frozen=True):
 class Update(Request[replies.Changed], frozen=True):
     """Changes subscriptions."""
 
-    items: _Items
+    items: list[Any]
 
     def handle(self, call: Call) -> Reply | None:
         return call.parts.change_handler.submit(call.identity, call.message, call.who, self.items)
@@ -68,7 +55,7 @@ class Update(Request[replies.Changed], frozen=True):
 class Unsubscribe(Request[replies.Changed], frozen=True):
     """Removes subscriptions."""
 
-    ids: _Items
+    ids: list[Any]
 
     def handle(self, call: Call) -> Reply | None:
         return call.parts.change_handler.submit(call.identity, call.message, call.who, self.ids)
@@ -99,8 +86,8 @@ class Sets(Request[replies.Result[Any]], frozen=True):
 class Describe(Request[replies.Described], frozen=True):
     """Returns subscriptions by id."""
 
-    ids: Annotated[list[Any], a_list("`ids` must be a list of strings")]
-    expressions: Annotated[bool, is_true] = False
+    ids: list[Any]
+    expressions: bool = False
 
     def handle(self, call: Call) -> replies.Described:
         parts = call.parts
@@ -111,11 +98,11 @@ class Describe(Request[replies.Described], frozen=True):
 class List(Request[replies.Listed], frozen=True):
     """Returns a page of subscriptions."""
 
-    after: Annotated[int | None, or_null(_cursor)] = None
+    after: _Cursor | None = None
     owner: object = None
-    limit: Annotated[int | None, or_null(_page_size)] = None
-    expired: Annotated[bool, boolean("expired")] = False
-    described: Annotated[bool, boolean("described")] = False
+    limit: _PageSize | None = None
+    expired: bool = False
+    described: bool = False
 
     def handle(self, call: Call) -> replies.Listed:
         parts, scope = call.parts, call.who.narrowed(self.owner)
@@ -127,13 +114,13 @@ class List(Request[replies.Listed], frozen=True):
 class Search(Request[replies.Found], frozen=True):
     """Scans the next subscriptions for those that contain every word of `text`."""
 
-    text: Annotated[list[str], query_words]
-    after: Annotated[int, in_range("after", 0, INT64_MAX)] = 0
-    limit: Annotated[int, _page_size] = LISTED_MAX
+    text: object
+    after: _Cursor = 0
+    limit: _PageSize = LISTED_MAX
 
     def handle(self, call: Call) -> replies.Found:
-        parts = call.parts
-        return search(parts.registry, parts.store, self.text, self.after, self.limit, call.who.scope)
+        parts, words = call.parts, query_words(self.text)
+        return search(parts.registry, parts.store, words, self.after, self.limit, call.who.scope)
 
 
 @Declaration(Op.CHANGES, rules.READER, Effect.REPEATABLE, needs_figures=False)
@@ -151,8 +138,8 @@ class Changes(Request[replies.ChangedIds], frozen=True):
 class Rows(Request[replies.ListedRows], frozen=True):
     """Returns a page of subscriptions as they are stored, for a reader of the shared catalogue."""
 
-    after: Annotated[int, _cursor] = 0
-    limit: Annotated[int, _page_size] = LISTED_MAX
+    after: _Cursor = 0
+    limit: _PageSize = LISTED_MAX
 
     def handle(self, call: Call) -> Reply:
         parts = call.parts

@@ -250,8 +250,10 @@ class Waiting(DeadLetters, frozen=True):
     cursor: Annotated[str, Meta(pattern="^[0-9a-f]{24}$", max_length=24)] | None = None
 
 
-def read_fields[Fields: msgspec.Struct](given: Any, kind: type[Fields], what: str) -> Fields:
-    """Convert JSON values to `kind`; raise `CallerError`, which names the field but never quotes a value."""
+def read_fields[Fields: msgspec.Struct](
+    given: Any, kind: type[Fields], what: str, refusal: type[CallerError] = CallerError
+) -> Fields:
+    """Convert JSON values to `kind`; raise `refusal`, which names the field but never quotes a value."""
     try:
         return msgspec.convert(given, kind)
     except msgspec.ValidationError as error:
@@ -259,9 +261,9 @@ def read_fields[Fields: msgspec.Struct](given: Any, kind: type[Fields], what: st
         # A mistyped line may hold a webhook's URL.
         reason = re.sub(r"(unknown field `[\w-]*)[^\w`-][^`]*", r"\1…", reason)
         if found := _EXPECTED.fullmatch(reason):
-            raise CallerError(f"invalid {what}: {_in_words(*found.groups())}") from None
+            raise refusal(f"invalid {what}: {_in_words(*found.groups())}") from None
         remedy = "" if "enum value" in reason else f"The fields are: {', '.join(kind.__struct_fields__)}."
-        raise CallerError(f"invalid {what}", seen=reason, remedy=remedy) from None
+        raise refusal(f"invalid {what}", seen=reason, remedy=remedy) from None
 
 
 def _in_words(types: str, of_length: str | None, relation: str | None, bound: str | None, field: str) -> str:

@@ -11,7 +11,6 @@ from pubsub_cluster import Cluster
 from pubsub_cluster.coordinator.access.rules import ANYONE
 from pubsub_cluster.coordinator.requests import DECLARATIONS, connection
 from pubsub_cluster.coordinator.requests.declaration import Declaration, Effect, Request, declarations
-from pubsub_cluster.coordinator.requests.fields import HeaderReader
 from pubsub_cluster.protocol import replies
 from pubsub_cluster.protocol.messages import MAGIC, Op
 from pubsub_cluster.protocol.queues import ACTIONS
@@ -147,8 +146,3 @@ def test_a_request_without_a_handler_cannot_be_declared():
 def test_an_op_without_a_declaration_is_noticed():
     with pytest.raises(TypeError, match=r"not declared exactly once.*subscribe"):
         declarations(connection)
-
-
-def test_a_typed_field_needs_a_check():
-    with pytest.raises(TypeError, match="nothing checks"):
-        HeaderReader(msgspec.defstruct("Unchecked", [("count", int)]))
