@@ -1,16 +1,16 @@
 """Finds out whether any event has a field that the rules read. If none has, "no match" proves nothing."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
-from itertools import islice
+from itertools import chain, islice
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.file_matching.event_form import EventForm
 from pubsub_cluster.file_matching.projection import attributes_of
-from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.language.expression import Expression, objects_around
 from pubsub_cluster.language.syntax.text_lexer import cited
 from pubsub_cluster.readers import Block
 from pubsub_cluster.readers.reader import with_lines
@@ -57,7 +57,7 @@ class FieldSearch:
     def _add(self, line: bytes) -> None:
         if (event := self._form.flat(line)) is not None:
             names = list(self._form.values(event))
-            self.is_found = not self._fields.isdisjoint([*event, *_with_parents(names)])
+            self.is_found = not self._fields.isdisjoint([*event, *names, *chain(*map(objects_around, names))])
             if self._first_names is None:
                 self._first_names = names
 
@@ -82,13 +82,6 @@ class FieldSearch:
             f"The first event has {_listed(self._first_names) or 'none'}. "
             "Check the input; --envelope and --records open wrappers, and --map renames fields."
         )
-
-
-def _with_parents(names: list[str]) -> Iterator[str]:
-    for name in names:
-        while name:
-            yield name
-            name = name.rpartition(".")[0]
 
 
 def _listed(names: list[str]) -> str:

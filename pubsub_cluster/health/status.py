@@ -37,7 +37,7 @@ INCIDENTS = {
 FEED_FAULTS = {
     "numeric_text": (
         "numeric text that rules do not convert",
-        "`{name}`{whose} has {fault}: quote the constant of an equality, or publish numbers",
+        "`{name}`{whose} has {fault}: put it in NUMBER(...) in the rule, or publish numbers",
     ),
     "unreadable_text": (
         "text that is no number where rules need one",

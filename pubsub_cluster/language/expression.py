@@ -297,6 +297,12 @@ def relative(path: Path, scope: str | None) -> Path:
     return path[1:] if path[0] == ELEMENT else (str(path[0]).removeprefix(f"{ELEMENT}."), *path[1:])
 
 
+def objects_around(name: str) -> Iterator[str]:
+    """Yield the objects that contain an attribute, innermost first. A rule may name one of those instead."""
+    while "." in name:
+        yield (name := name.rpartition(".")[0])
+
+
 def full_name(path: Path, scope: str | None = None) -> str:
     """Return the attribute at `path`; `scope` is the full name of the enclosing `Quantified`, if any."""
     if scope is None and len(path) == 1:

@@ -1,11 +1,12 @@
 """Presents scanned rows and columns as `NestedEvents`, which the kernels of checks and comparisons read."""
 
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Mapping, Set
 from typing import Any
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U1
+from pubsub_cluster.language.expression import objects_around
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
@@ -50,10 +51,10 @@ def nested_from_columns(
     """
     below: dict[str, list[I4]] = {}
     for name, entries in raw.attributes.items():
-        for parent in structured & set(_parents(name)):
+        for parent in structured & set(objects_around(name)):
             below.setdefault(parent, []).extend(_events(entries))
     names = sorted(numbers.keys() & raw.attributes.keys() | below.keys(), key=lambda name: name.split("."))
-    last_below = {parent: at for at, name in enumerate(names) for parent in _parents(name)}
+    last_below = {parent: at for at, name in enumerate(names) for parent in objects_around(name)}
     pieces, texts = [np.zeros(0, _ENTRY)], _Texts()
     cell_keys = []
 
@@ -118,8 +119,3 @@ class _Texts:
 
 def _events(entries: AttributeEntries) -> list[I4]:
     return [each.event for each in entries if each is not None]
-
-
-def _parents(name: str) -> Iterator[str]:
-    while "." in name:
-        yield (name := name.rpartition(".")[0])

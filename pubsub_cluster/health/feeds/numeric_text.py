@@ -25,21 +25,18 @@ from pubsub_cluster.language.expression import (
     Comparison,
     Expression,
     Reading,
-    Reference,
     Spatial,
     full_name,
-    point_references,
+    paths_of,
     predicates_of,
-    references,
 )
-from pubsub_cluster.language.lint.mismatches import constants_of
+from pubsub_cluster.language.lint.mismatches import constants_of, numeric_operands
 from pubsub_cluster.language.predicate import KIND_OF_READING, NormalForm, PredicateKind, ValueKind
 from pubsub_cluster.language.readings import (
     hidden_name,
     is_numeric_text,
     is_unreadable_text,
     readings_tested,
-    with_numbers_read,
 )
 from pubsub_cluster.language.reference.normal_form import typed
 from pubsub_cluster.shm.catalogue.codec import event_attributes
@@ -223,14 +220,12 @@ def _needs_number(form: NormalForm, name: str, is_readable: bool) -> bool:
 def _kinds_tested(check: Expression) -> Iterator[tuple[str, ValueKind]]:
     """Yield each attribute that a check reads as a number, as a time or as text."""
     for test, scope in predicates_of(check):
-        if isinstance(test, Comparison):
-            sides = (test := with_numbers_read(test)).left, test.right
-            takes_text = all(isinstance(side, Reference) and not side.as_number for side in sides)
-            for one in references(*sides):
-                kind = ValueKind.NUMERIC if one.as_number else ValueKind.NUMBER
-                yield full_name(one.path, scope), ValueKind.TEXT if takes_text else kind
-        elif isinstance(test, Spatial):
-            yield from ((full_name(one.path, scope), ValueKind.NUMERIC) for one in point_references(test))
+        if isinstance(test, Comparison | Spatial):
+            operands = numeric_operands(test)
+            for one in operands:
+                yield full_name(one.path, scope), ValueKind.NUMERIC if one.as_number else ValueKind.NUMBER
+            if not operands:
+                yield from ((full_name(path, scope), ValueKind.TEXT) for path in paths_of(test))
         elif isinstance(test, Atom) and test.attribute is not None:
             name = full_name((test.attribute,), scope)
             for reading in readings_tested(test):

@@ -4,7 +4,7 @@ A tenant may well have some unrelated events, or only those for a while. So a si
 `KEPT_S`. A rule that needs no attribute, such as ``NOT EXISTS signature``, makes every event related.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -13,6 +13,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.health.feeds.rules import DECODED_ROWS_MAX, KEPT_S, STEPS_MAX, Rules
+from pubsub_cluster.language.expression import objects_around
 from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.shm.catalogue.codec import event_attributes
 from pubsub_cluster.shm.catalogue.rows import check_pseudo_predicates
@@ -68,7 +69,7 @@ class UnrelatedEvents:
         is_complete = self._search(rules, due)
         for tenant, feed in due.items():
             named = self._named.get(tenant, {})
-            have = {rules.attributes.get(one) for name in feed.names for one in _with_objects(name)}
+            have = {rules.attributes.get(one) for name in feed.names for one in (name, *objects_around(name))}
             if ANY_ATTRIBUTE in named or not have.isdisjoint(named):
                 self._feeds[tenant] = _Feed(seen_at_s=feed.seen_at_s, related_at_us=rules.now_us)
             elif now_s - feed.seen_at_s >= KEPT_S or (is_complete and not named):
@@ -130,10 +131,3 @@ def _matching_empty_events(rules: Rules, rows: I4) -> I4:
         )
     matching: I4 = rows[holds[way_idx]]
     return matching
-
-
-def _with_objects(name: str) -> Iterator[str]:
-    """Yield a name and those of the objects around it, which a rule may name instead."""
-    while name:
-        yield name
-        name = name.rpartition(".")[0]

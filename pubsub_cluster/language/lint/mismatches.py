@@ -1,7 +1,8 @@
-"""Finds why a predicate misses the values that events really have, for previews and `explain`.
+"""Finds why a predicate misses the values that events really have.
 
 A rule can be valid and still not fit the data: it may misspell a name, differ in case, or meet amounts such
-as "850,00". Such mistakes show only beside real events, so the linter alone cannot find them.
+as "850,00". Such mistakes show only beside real events, so the linter alone cannot find them. Previews,
+`explain` and ``match`` take their advice from here, and the health status (`health.feeds`) its operands.
 """
 
 import difflib
@@ -177,19 +178,22 @@ def number_advice(atom: Atom, seen: Mapping[str, Collection[Any]], scope: str | 
     return ""
 
 
+def numeric_operands(node: Comparison | Spatial) -> list[Reference]:
+    """Return the attributes that must hold numbers; those with `as_number` may also spell one as text."""
+    if isinstance(node, Spatial):
+        return [Reference(one.path, as_number=True) for one in point_references(node)]
+    node = with_numbers_read(node)
+    if all(isinstance(side, Reference) and not side.as_number for side in (node.left, node.right)):
+        return []  # it compares texts too
+    return list(references(node.left, node.right))
+
+
 def numeric_text_finding(
     node: Comparison | Spatial, seen: Mapping[str, Collection[Any]], scope: str | None
 ) -> Finding | None:
     """Find an operand or a coordinate with values that are not read as numbers."""
-    if isinstance(node, Spatial):
-        operands = [Reference(one.path, as_number=True) for one in point_references(node)]
-    else:
-        node = with_numbers_read(node)
-        if all(isinstance(side, Reference) and not side.as_number for side in (node.left, node.right)):
-            return None  # it compares texts too
-        operands = list(references(node.left, node.right))
     advice = None
-    for one in operands:
+    for one in numeric_operands(node):
         values = seen.get(name := full_name(one.path, scope), ())
         if one.as_number or not values or "number" in kinds_of(values):
             finding = _unread_number(cited(name), values)
