@@ -104,7 +104,7 @@ ShownWebhook: Any = _shown(
 _ShownSettings: Any = _shown(QueueSettings, "ShownSettings", "", owners=None, webhook=ShownWebhook | None)
 
 
-class QueueSummary(_ShownSettings, kw_only=True):  # type: ignore[misc, call-arg]
+class QueueSummary(_ShownSettings):  # type: ignore[misc]
     """A queue's settings and figures."""
 
     tenant: str
@@ -138,19 +138,19 @@ class QueueSummary(_ShownSettings, kw_only=True):  # type: ignore[misc, call-arg
     last_error: LastError | None
 
 
-class ListedQueue(QueueSummary, kw_only=True):
+class ListedQueue(QueueSummary):
     """A queue, with the number of its `owners`."""
 
     owner_count: int | None
 
 
-class Queue(QueueSummary, kw_only=True):
+class Queue(QueueSummary):
     """A queue's settings and figures."""
 
     owners: list[str] | None
 
 
-class StoredQueue(Queue, kw_only=True):
+class StoredQueue(Queue):
     """A queue that is now durable."""
 
     created: bool
