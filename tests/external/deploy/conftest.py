@@ -76,7 +76,7 @@ def prepared(disk):
         machine.run(recipe("docker build").splitlines()[0], timeout_s=BUILD_S_MAX)
         machine.run(SHARE_KERNELS)
         machine.run(f"docker image prune --force; rm -rf /opt/alerts\n{recipe('python3.14 -m venv')}")
-        machine.run("/opt/alerts/bin/pip install -c constraints.txt django pytest-django")
+        machine.run("/opt/alerts/bin/pip install -c constraints.txt django pytest-django aiosmtpd")
     finally:
         machine.stop()
     return machine

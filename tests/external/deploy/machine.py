@@ -56,7 +56,13 @@ def make_disk():
     """Return the machine's root folder. It is made again when the recipe or the dependencies change."""
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
     project = settings["project"]
-    needs = [*settings["build-system"]["requires"], *project["dependencies"], "django", "pytest-django"]
+    needs = [
+        *settings["build-system"]["requires"],
+        *project["dependencies"],
+        "django",
+        "pytest-django",
+        "aiosmtpd",
+    ]
     files = {
         "needs.txt": "\n".join(needs + project["optional-dependencies"]["http"]),
         "constraints.txt": (ROOT / "constraints.txt").read_text(),
