@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.alerts.transitions import Alarm, Stored
+from pubsub_cluster.alerts.transitions import KEEPS_EVENT, Alarm, Stored
 from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.base.grouping import is_uniform, mixed
 
@@ -119,8 +119,7 @@ class Alerts(NamedTuple):
 
     def has_event(self) -> Mask:
         """Return which alerts have a whole event as their note."""
-        found: Mask = self.has_timer() | (self.alarm == Alarm.UPDATED.value) | self.is_parked()
-        return found
+        return np.isin(self.alarm, KEEPS_EVENT)
 
     def handles(self) -> U4:
         """Return the low half of each subscription's handle."""

@@ -39,12 +39,13 @@ class Alarm(IntEnum):
     LASTING = -2  # with `event_time`: pending until a match shows that `hold_s` is over
     RESTING = -3  # with `event_time`: normal, and perhaps still in a cooldown
     PARKED = -4  # pending and due, but its subscription is paused or expired
+    STANDBY = -5  # with `notify_new`: it keeps a match, in case its owner's other notification is left out
 
 
 TIMED = (Alarm.HELD, Alarm.COOLING, Alarm.LISTENING)
 """A timer will report these."""
 PENDING = (*TIMED, Alarm.LASTING, Alarm.PARKED)
-KEEPS_EVENT = (*TIMED, Alarm.UPDATED, Alarm.PARKED)
+KEEPS_EVENT = (*TIMED, Alarm.UPDATED, Alarm.PARKED, Alarm.STANDBY)
 
 
 class NotificationState(IntEnum):
@@ -210,6 +211,8 @@ def step(
     policy: Policy, alert: Alert, happening: Happening, now: Now, event_us: int = 0
 ) -> tuple[Alert, Action]:
     """Return the effect of one happening. With `event_time`, a match needs its own time as `event_us`."""
+    if alert.alarm == Alarm.STANDBY:  # it stands only for its key's latest event
+        alert = Alert(alert.stored)
     match happening:
         case Happening.MATCH if policy.listens:
             return _on_sign_of_life(policy, alert, now)
@@ -385,6 +388,8 @@ def minds_misses(policy: Policy, alert: Alert) -> bool:
 
 def load(policy: Policy, stored: Stored, notification: int, now: Now) -> Alert:
     """Return a stored alert as it is now. Its key may have expired, and the settings may have changed."""
+    if stored.alarm == Alarm.STANDBY:
+        return Alert(stored, Alarm.STANDBY)
     if policy.notifies_once:
         stored = replace(stored, seen_s=_last_seen_s(policy, stored))
     told_us = stored.told_us if is_cooling(policy, stored, now) else 0
@@ -410,6 +415,8 @@ def load(policy: Policy, stored: Stored, notification: int, now: Now) -> Alert:
 def store(policy: Policy, alert: Alert, now: Now) -> Stored:
     """Return what must be kept of an alert whose key has just had an event."""
     before = alert.stored
+    if alert.alarm == Alarm.STANDBY:
+        return before
     if alert.is_reported or alert.alarm in PENDING:
         seen_s = before.seen_s
         if not is_recent(seen_s, now):
@@ -444,7 +451,7 @@ def is_legal(stored: Stored, has_notification: bool, has_note: bool) -> bool:
     match stored.alarm:
         case Alarm.NONE:
             return stored.since_us == 0 and not (is_blank and has_notification)
-        case Alarm.OPEN:
+        case Alarm.OPEN | Alarm.STANDBY:
             return stored.seen_s > 0
         case Alarm.HELD | Alarm.COOLING | Alarm.LISTENING | Alarm.LASTING | Alarm.PARKED:
             has_begun = stored.seen_s > 0 and stored.since_us != UNKNOWN_TIME
@@ -464,7 +471,7 @@ def is_matching(policy: Policy, stored: Stored, now: Now) -> bool:
     if (stored.alarm in TIMED and policy.has_key) or (stored.alarm == Alarm.OPEN and policy.keeps_alarms):
         return True
     seen_s = stored.seen_s or _last_seen_s(policy, stored)
-    return seen_s > 0 and seen_s + policy.ttl_s >= seconds_of(now.at_us)
+    return stored.alarm != Alarm.STANDBY and seen_s > 0 and seen_s + policy.ttl_s >= seconds_of(now.at_us)
 
 
 def _last_seen_s(policy: Policy, stored: Stored) -> int:
@@ -506,6 +513,8 @@ def present_alarm(policy: Policy, stored: Stored, now: Now) -> int:
 
 def matters(policy: Policy, stored: Stored, now: Now) -> bool:
     """Return whether an alert must be kept even if no notification of it waits in a digest."""
+    if stored.alarm == Alarm.STANDBY:
+        return stored.seen_s + policy.ttl_s >= seconds_of(now.at_us)
     has_held_back = stored.alarm == Alarm.UPDATED and not stored.seen_s and policy.is_digest
     return has_held_back or is_matching(policy, stored, now) or is_cooling(policy, stored, now)
 

@@ -148,7 +148,7 @@ class History:
                 self.model.queue_ack(name, items)
             if has_failed:
                 self.client.queue_nack(name, self.client.queue_receive(name), delay_s=0, error="refused")
-            while items := self.client.queue_receive(name):
+            while items := self.client.queue_receive(name) or self.receive_after_timers(name):
                 found += [(id, one.state or "matched", *shown(one.event)) for one in items for id in one.ids]
                 self.client.queue_ack(name, items)
             self.calls.append(("receive", name))
@@ -158,6 +158,11 @@ class History:
             )
             self.received += len(found)
         self.cluster.advance(0.3)  # so that a crash repeats nothing
+
+    def receive_after_timers(self, name):
+        """A match that replaces a notification which was left out is reported by a timer."""
+        self.client.publish([], at=self.now)
+        return self.client.queue_receive(name)
 
     def play(self):
         steps = {
@@ -174,9 +179,26 @@ class History:
         self.receive()
 
 
-@pytest.mark.parametrize("seed", range(scaled(5, at_least=2)))
-@pytest.mark.parametrize("site", SITES)
-def test_the_cluster_sends_the_messages_of_the_model(site, seed):
+class OverlappingSearches(History):
+    """One owner's searches find the same keys at different events, and change while the mail waits."""
+
+    def play(self):
+        for _ in range(STEPS // 10):
+            queue = self.random.choice([*self.queues, "q0"])
+            for name, rule in zip(OWNERS, self.random.sample(RULES, len(RULES)), strict=True):
+                self.rules[name] = rule
+                self.both("subscribe", rule[0], id=name, owner=OWNERS[name], queue=queue, replace=True)
+            self.count += 300  # new keys
+            for step in self.random.choices([self.publish, self.receive, self.restart], [20, 1, 0.3], k=5):
+                step()
+            for step in self.random.choices([self.remove, self.save], [3, 1], k=2):
+                step()
+            self.receive()
+            self.wait(24 * 7)
+            self.receive()
+
+
+def play(kind, site, seed):
     with SimulatedCluster(seed=seed, has_tuner=False, injected_clock=True) as cluster:
         if is_crowded := seed % 5 > 2:
             treat_keys_as_crowded(cluster.patch)
@@ -187,5 +209,17 @@ def test_the_cluster_sends_the_messages_of_the_model(site, seed):
         elif seed % 5 in (2, 4):  # large batches
             cluster.patch.setattr(planning, "AT_ONCE_ALERTS_MAX", 0)
             cluster.patch.setattr(buckets, "STEP_MATCHES", 3)
-        (history := History(cluster, site, seed, is_crowded)).play()
-        assert history.received
+        (history := kind(cluster, site, seed, is_crowded)).play()
+        return history.received
+
+
+@pytest.mark.parametrize("seed", range(scaled(5, at_least=2)))
+@pytest.mark.parametrize("site", SITES)
+def test_the_cluster_sends_the_messages_of_the_model(site, seed):
+    assert play(History, site, seed)
+
+
+@pytest.mark.parametrize("seed", range(scaled(5, at_least=2)))
+@pytest.mark.parametrize("site", ["new", "new changes"])
+def test_overlapping_searches_get_the_messages_of_the_model(site, seed):
+    assert play(OverlappingSearches, site, seed)

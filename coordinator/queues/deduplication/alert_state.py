@@ -523,6 +523,10 @@ class AlertState:
             stale = StaleAlerts.by_row(queue.number, page, keys, handles, renewed)
         return self.table.trim(page, stale.is_needed, stale.revised)
 
+    def is_drained(self, number: int) -> bool:
+        """Return whether a queue has no notification that could yet be left out."""
+        return (queue := self._queues.get(number)) is None or not queue.held_count
+
     def precede_backlog(self, queues: U4, sequences: I8) -> Mask:
         """Return which notifications are older than all unsettled ones, without looking at each."""
         found = np.zeros(len(queues), np.bool_)

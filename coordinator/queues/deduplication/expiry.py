@@ -116,6 +116,8 @@ class Expiry:
         for at in np.flatnonzero(is_needed & is_old & (alerts.alarm == Alarm.OPEN)).tolist():
             note, defined = decode_note(alerts.note[at]), policies.definitions[alerts.queue.item(at)]
             is_needed[at] = note is not None and note.key_changes == defined.key_changes
+        standing_by = np.flatnonzero(alerts.alarm == Alarm.STANDBY)
+        is_needed[[at for at in standing_by if self._alert_state.is_drained(alerts.queue.item(at))]] = False
         linked = np.flatnonzero(~is_needed & (alerts.sequence > 0))
         is_needed[linked] = np.isin(self._alert_state.notification_states(alerts.take(linked)), IN_DIGEST)
         # A digest looks for removed subscriptions when it is leased. `sweep` clears their open alarms.

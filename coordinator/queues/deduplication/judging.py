@@ -28,6 +28,7 @@ from pubsub_cluster.coordinator.queues.deduplication.notes import NoteSource, ad
 from pubsub_cluster.coordinator.queues.deduplication.novelty import counting_matches
 from pubsub_cluster.coordinator.queues.deduplication.pending_room import PendingRoom
 from pubsub_cluster.coordinator.queues.deduplication.queue_policies import QueuePolicies
+from pubsub_cluster.coordinator.queues.deduplication.standby import stand_by
 from pubsub_cluster.coordinator.queues.routing.endings import NEVER, NO_ROW, Endings
 from pubsub_cluster.coordinator.queues.routing.intake import Reports
 from pubsub_cluster.coordinator.queues.routing.takers import Takers
@@ -40,12 +41,16 @@ ANY_EVENT, NO_EVENT = b'"TRUE"', b'"FALSE"'
 
 
 class Screened(NamedTuple):
-    """A batch after `moves` and `novelty`. Of its `match_count` matches, those at `counted` are left."""
+    """A batch after `moves` and `novelty`. Of its `match_count` matches, those at `counted` are left.
+
+    `counted` ends with the matches `standing_by`, which the batch lacks.
+    """
 
     batch: Batch
     match_count: int
     moves: Moves | None
     counted: I8 | None
+    standing_by: Matches | None = None
 
     def restore(self, decision: Decision) -> Decision:
         """Return a decision about `batch` as one about what was given."""
@@ -115,16 +120,20 @@ class Judge(NamedTuple):
         batch = Batch(
             keys, matches, known, states, self.policies, self.now, may_ignore, late, times_us, places, changes
         )
-        counts = None
+        counts, owed = None, np.zeros(0, np.int64)
         if (moves := find_moves(batch, rows, self.takers, self.policies)) is not None:
             batch, counts = moves.batch, moves.counts
         if self.minds_owners and len(rows):
             owners = self.takers.catalogue.columns.owner.take(rows)
-            are_news = counting_matches(batch, self.news, events, self.since(rows), owners, self.owners_of)
+            are_news, owed = counting_matches(
+                batch, self.news, events, self.since(rows), owners, self.owners_of
+            )
+            owed = owed if counts is None else owed[counts[owed]]
             counts = are_news if counts is None else counts & are_news
         if counts is None or counts.all():
             return Screened(batch, len(rows), moves, None)
-        return Screened(batch._replace(matches=matches.take(counts)), len(rows), moves, counts.nonzero()[0])
+        batch, counted = batch._replace(matches=matches.take(counts)), np.append(counts.nonzero()[0], owed)
+        return Screened(batch, len(rows), moves, counted, matches.take(owed) if len(owed) else None)
 
     def _may_ignore(self, known: Alerts, keys: U8, events: I8, own_keys: U8, rules: U8) -> Mask | bool:
         conditions, handles = self.endings.conditions, (rules >> np.uint64(32)).astype(np.uint32)
@@ -152,8 +161,12 @@ class Judge(NamedTuple):
             yield from pauses
         decision = copies.expand(decide(copies.models, histories))
         yield from pauses
+        matched = copies.batch.matches.event
+        if screened.standing_by is not None:
+            decision = stand_by(decision, copies.batch, screened.standing_by)
+            matched = np.append(matched, screened.standing_by.event)
         if np.count_nonzero(decision.after.alarm) or np.count_nonzero(decision.before.alarm):
-            self._keep_events(decision, events[copies.batch.matches.event])
+            self._keep_events(decision, events[matched])
         if self.lateness.lasting:
             known = copies.batch.known
             self.alarmed.append(np.delete(known.key * _is_alarm(known), decision.replaced))

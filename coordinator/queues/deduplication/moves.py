@@ -78,6 +78,7 @@ def find_moves(batch: Batch, rows: I4, takers: Takers, policies: QueuePolicies) 
     is_busy = is_digested | ~np.isin(alerts.alarm, (Alarm.NONE, Alarm.RESTING))
     is_left = ~takers.takes(alerts.queue, rows[[matches[one][0] for one in known_names[left].tolist()]])
     is_left &= ~policies.column("listens")[policies.slots(alerts.queue)]
+    is_left &= alerts.alarm != Alarm.STANDBY
     is_left &= is_digested | policies.select(matters, alerts, batch.now)
     counts, heirs = np.ones(len(event), np.bool_), list[tuple[int, int]]()
     for at in np.lexsort((alerts.seen, is_busy))[::-1].tolist():  # a busy one first, or else the latest

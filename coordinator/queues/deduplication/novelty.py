@@ -14,14 +14,15 @@ from pubsub_cluster.alerts.transitions import IN_DIGEST, NotificationState, is_m
 from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.base.grouping import distinct, is_among
 from pubsub_cluster.coordinator.queues.deduplication.key_records import News
+from pubsub_cluster.coordinator.queues.deduplication.standby import at_latest_events, hearers
 
 _HALF = np.uint64(32)
 
 
 def counting_matches(
     batch: Batch, news: Sequence[News], events: I8, since: I8, owners: I4, owners_of: Callable[[U4], I4]
-) -> Mask:
-    """Return which matches count, given the `Change.since` and the owner of each.
+) -> tuple[Mask, I8]:
+    """Return which matches count, and those for `standby`, given each one's `Change.since` and owner.
 
     `events` is as in `Judge`, and `owners_of` returns the owners of handles.
     """
@@ -34,6 +35,7 @@ def counting_matches(
         own = slice(None) if len(news) == 1 else np.isin(queue, one.queues)
         is_new[own] = (one.version[event[own]] >= since[own]) & (one.at_s[event[own]] > earliest_s[own])
         change_count[own] = one.change_count[event[own]]
+    may_be_owed = is_new.copy()
     if len(distinct(batch.keys)) < len(batch.keys):  # an earlier event of this batch may tell the owner
         at = (is_new & ~(policies.column("is_digest") | policies.column("holds"))[slots]).nonzero()[0]
         names = hash_of(key[at], queue[at], owners[at], change_count[at])
@@ -44,9 +46,13 @@ def counting_matches(
         is_alive = policies.select(is_matching, known, batch.now) | np.isin(states, IN_DIGEST)
         alive = distinct(hash_of(known.key, known.queue, known.rule >> _HALF)[is_alive])
         is_exempt |= is_unchanged & is_among(hash_of(key, queue, rule >> _HALF), alive)
-        if len(at := (is_new & is_unchanged & ~is_exempt).nonzero()[0]):
-            told = known.take(is_alive & ~known.is_pending() & (states != NotificationState.WAITING))
-            heard = distinct(hash_of(told.key, told.queue, owners_of(told.handles())))
-            is_new[at] = ~is_among(hash_of(key[at], queue[at], owners[at]), heard)
+        if len(at := (may_be_owed & is_unchanged & ~is_exempt).nonzero()[0]):
+            is_told = is_alive & ~known.is_pending() & (states != NotificationState.WAITING)
+            heard, names = hearers(known.take(is_told), owners_of), hash_of(key[at], queue[at], owners[at])
+            is_new[at] &= ~is_among(names, distinct(heard))
+            # Only a digest knows which notifications have arrived.
+            is_digest = policies.column("is_digest")[policies.slots(known.queue)]
+            has_arrived = (is_digest & (states == NotificationState.NONE))[is_told]
+            may_be_owed[at] = ~is_among(names, distinct(heard[has_arrived]))
     counts: Mask = is_exempt | is_new
-    return counts
+    return counts, at_latest_events(batch, (may_be_owed & ~counts).nonzero()[0])

@@ -333,6 +333,87 @@ def test_an_owner_hears_of_a_new_key_once(site, client):
     assert not site.mailed("q")
 
 
+LEAVING_OUT = {
+    "removed": lambda client: client.unsubscribe("wide"),
+    "paused": lambda client: client.update("wide", enabled=False),
+    "edited": lambda client: client.update("wide", "price > 500"),
+}
+
+
+def two_searches(client, **settings):
+    client.queue_put("q", key="id", notify_new=True, **settings)
+    for name, owner, limit in ("wide", "ann", 100), ("narrow", "ann", 10), ("other", "bob", 1):
+        client.subscribe(f"price < {limit}", id=name, owner=owner)
+
+
+@pytest.mark.usefixtures("_any_batch")
+@pytest.mark.parametrize("how", LEAVING_OUT)
+@pytest.mark.parametrize("is_one_batch", [True, False])
+def test_a_second_search_tells_of_a_key_whose_mail_is_left_out(site, client, how, is_one_batch):
+    two_searches(client)
+    events = [{"id": 1, "price": price} for price in (50, 6, 5)]
+    for batch in [events] if is_one_batch else events:
+        client.publish(batch)
+    site.restart()
+    LEAVING_OUT[how](site.client)
+    assert not site.client.queue_receive("q")
+    site.wait(1)
+    assert [(one.ids, one.event["price"]) for one in site.received("q")] == [(("narrow",), 5)]
+    site.client.publish({"id": 1, "price": 4})
+    assert not site.mailed("q")
+
+
+@pytest.mark.parametrize("how", LEAVING_OUT)
+def test_a_second_search_tells_of_a_key_whose_failed_digest_is_left_out(site, client, how):
+    two_searches(client, digest_s=60)
+    client.publish({"id": 1, "price": 50})
+    site.wait(61)
+    items = client.queue_receive("q")
+    client.publish({"id": 1, "price": 5})
+    client.queue_nack("q", items, delay_s=0)
+    LEAVING_OUT[how](client)
+    assert not client.queue_receive("q")
+    for _ in range(2):
+        site.wait(61)
+    assert site.mailed("q") == [(1, "narrow")]
+
+
+@pytest.mark.parametrize("later", [{"price": 5}, {"price": 50}])
+@pytest.mark.parametrize("is_delivered", [True, False])
+def test_a_second_search_is_silent_if_the_mail_arrived_or_it_no_longer_matches(
+    site, client, later, is_delivered
+):
+    two_searches(client)
+    for event in {"price": 50}, {"price": 5}, later:
+        client.publish({"id": 1} | event)
+    mailed = site.mailed("q") if is_delivered else []
+    client.unsubscribe("wide")
+    mailed += site.mailed("q")
+    site.wait(1)
+    expected = [(1, "wide")] if is_delivered else [(1, "narrow")] * (later["price"] < 10)
+    assert mailed + site.mailed("q") == expected
+
+
+def test_a_second_search_is_silent_while_a_third_keeps_the_mail(site, client):
+    two_searches(client)
+    client.subscribe("price < 90", id="third", owner="ann")
+    client.publish([{"id": 1, "price": 50}, {"id": 1, "price": 5}])
+    client.unsubscribe("wide")
+    assert site.mailed("q") == [(1, "third")]
+    site.wait(1)
+    assert not site.mailed("q")
+
+
+def test_the_event_of_a_second_search_is_dropped_once_the_queue_is_empty(site, client):
+    two_searches(client)
+    client.publish([{"id": 1, "price": 50}, {"id": 1, "price": 5}])
+    for is_kept in True, False:
+        site.wait(3_600)
+        site.cluster.advance(5)
+        assert bool(client.queue_get("q")["pending_bytes"]) == is_kept
+        site.received("q")
+
+
 def test_keys_from_before_notify_new_are_new_to_nobody(site, client):
     client.queue_put("q", key="id", order_by="t", notify_once=True)
     client.subscribe("n > 0", id="s")
