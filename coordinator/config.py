@@ -1,5 +1,6 @@
 """Cluster start-up settings and their validation."""
 
+import math
 import os
 import re
 from annotationlib import get_annotations
@@ -292,7 +293,9 @@ class ClusterConfig:
 def check_bounds(name: str, value: float, kind: type[PubSubError] = StartError) -> None:
     """Raise `kind` if a setting is out of range."""
     least, most = MINIMUMS.get(name, 1), MAXIMUMS.get(name)
-    if not value >= least:
+    if isinstance(value, float) and not math.isfinite(value):  # JSON could not pass it to the coordinator
+        raise kind(f"the setting `{name}` must be finite", seen=str(value))
+    if value < least:
         raise kind(f"the setting `{name}` is too small", seen=value, limit=f"at least {least:g}")
     if most is not None and value > most:
         raise kind(f"the setting `{name}` is too large", seen=value, limit=f"at most {most:g}")

@@ -532,4 +532,4 @@ def _attribute_names(given: Any) -> Any:
 
 def _listed(values: Any) -> Any:
     """Return an iterable as a list. Other values pass through, for the cluster to refuse."""
-    return list(values) if isinstance(values, Iterable) and not isinstance(values, str) else values
+    return list(values) if isinstance(values, Iterable) and not isinstance(values, str | bytes) else values

@@ -70,7 +70,9 @@ class SubscriptionPatch(RequestBody):
     valid_from: Time = None
     valid_until: Time = None
     metadata: dict[str, Any] | None = None
-    enabled: bool | None = Field(None, description="False pauses it, and true resumes it.")
+    enabled: bool | None = Field(
+        None, description="False pauses it, true resumes it, and null changes nothing."
+    )
     clear_when: ClearWhen = None
     queue: Queue = None
 

@@ -65,6 +65,24 @@ def test_calls_take_integer_names(client):
 
 
 @pytest.mark.long
+def test_bytes_are_no_list_of_owners(client):
+    with pytest.raises(CallerError, match="`owners`"):
+        client.queue_put("q", owners=b"ann")
+
+
+@pytest.mark.parametrize("kind", [pubsub_cluster.Client, pubsub_cluster.AsyncClient])
+@pytest.mark.parametrize("timeout_s", ["5", None, float("nan"), 0, -1])
+def test_a_timeout_that_cannot_work_is_refused(tmp_path, kind, timeout_s):
+    with pytest.raises(CallerError, match="`timeout_s`"):
+        kind(tmp_path, timeout_s=timeout_s)
+
+
+@pytest.mark.parametrize("value", [float("inf"), float("nan")])
+def test_a_setting_must_be_finite(tmp_path, value):
+    with pytest.raises(pubsub_cluster.StartError, match="`retained_age_s` must be finite"):
+        pubsub_cluster.Cluster(tmp_path, retained_age_s=value)
+
+
 def test_a_type_checker_refuses_only_the_mistakes(tmp_path):
     pytest.importorskip("mypy")
     line = [
