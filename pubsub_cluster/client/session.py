@@ -9,7 +9,6 @@ can run them directly. `aio` overrides both for asyncio.
 
 import logging
 import math
-import numbers
 import os
 import time
 from collections import deque
@@ -121,7 +120,7 @@ class Session:
     gather_s = 0.001
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
-        if not isinstance(timeout_s, numbers.Real) or not timeout_s > 0:
+        if not isinstance(timeout_s, int | float) or not timeout_s > 0:
             raise CallerError("`timeout_s` must be a number of seconds above 0", seen=str(timeout_s))
         if way not in DELIVERY_MODES:
             raise CallerError("unknown value for `notified_by`", seen=way, limit=list(DELIVERY_MODES))

@@ -2459,7 +2459,7 @@ export interface components {
             dialect?: string | null;
             /**
              * Enabled
-             * @description False pauses it, and true resumes it.
+             * @description False pauses it, true resumes it, and null changes nothing.
              */
             enabled?: boolean | null;
             /**

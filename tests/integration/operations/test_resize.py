@@ -96,7 +96,7 @@ def test_invalid_resize_changes_nothing() -> None:
         with pytest.raises(LimitError, match="too many workers"):
             client.resize(64, 64)
         for wrong in (0, -1, 1.5, "2", None, True):
-            with pytest.raises(ProtocolError, match="must be a positive integer"):
+            with pytest.raises(ProtocolError, match="`shards` needs a whole number"):
                 run(client._session.ask(Op.RESIZE, {"shards": wrong, "replicas": 1}))
         found = client.status()
         assert (found["shards"], found["replicas"], len(found["workers"])) == (1, 1, 1)

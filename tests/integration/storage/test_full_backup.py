@@ -173,7 +173,7 @@ def test_wrong_options_are_refused(cluster, backup):
     client = cluster.client()
     with pytest.raises(ProtocolError, match="cannot leave out the credentials"):
         client.backup(backup, credentials=False)
-    with pytest.raises(ProtocolError, match="must be true or false"):
+    with pytest.raises(ProtocolError, match="needs true or false"):
         client.backup(backup, full="no")
     assert run(cluster, "backup", "--no-credentials", backup).exit_code == 2
     assert not backup.exists()

@@ -119,7 +119,7 @@ def test_a_spelling_of_one_form_is_not_valid_in_the_other() -> None:
 def test_caches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("SHAPES_MAX", "NAMES_MAX"):
         monkeypatch.setattr(text_cuts, name, 4)
-    monkeypatch.setattr(from_conditions, "SPELLINGS_MAX", 4)
+    monkeypatch.setattr(from_conditions, "PART_CACHE_MAX", 4)
     reader = ExpressionReader()
     for size in range(0, 400, 20):
         check(reader, f"a{size} = 1 AND {' ' * (size // 2)}b = '{'x' * size}'", EMPTY_SCHEMA, DEFAULT_LIMITS)
