@@ -27,7 +27,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 REQUIREMENTS = [*(one.partition(";")[0] for one in PROJECT["dependencies"]), "pytest-timeout", "colorama"]
 # Wine 8 lacks TCP_MAXRT, and ZeroMQ then drops the connection; RATE has no effect on TCP. It also aborts in
 # the WMI query of the module `platform`, which can do without.
-AT_START = "import sys, zmq; zmq.TCP_MAXRT = zmq.RATE; sys.modules['_wmi'] = None\n"
+AT_START = "import sys; sys.modules['_wmi'] = None; import zmq; zmq.TCP_MAXRT = zmq.RATE\n"
 NEEDS = "This needs Wine (Debian's packages wine and wine64) and micromamba, on x86-64 Linux."
 
 
@@ -111,8 +111,11 @@ def main():
                 "PUBSUB_CLUSTER_TESTS_ACCOUNT_ENDPOINT": for_clients,
                 "PUBSUB_CLUSTER_TESTS_ACCOUNT_FILE": on_windows(credentials),
             }
-            tests = "--noconftest", "tests/external/windows"
-            return run_python(bed, environment, "-m", "pytest", *tests, *sys.argv[1:])
+            # An abort's code, such as 0x80000100, can look like success here. It leaves no report.
+            report = Path(folder, "report.xml")
+            tests = "--noconftest", f"--junit-xml={on_windows(report)}", "tests/external/windows"
+            status = run_python(bed, environment, "-m", "pytest", *tests, *sys.argv[1:])
+            return status if report.exists() else "The tests did not finish."
 
 
 if __name__ == "__main__":
