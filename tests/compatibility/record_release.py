@@ -18,6 +18,7 @@ import record_alerts
 import record_applications
 import record_queues
 import record_recovery
+import record_searches
 import record_weekly
 
 from pubsub_cluster import Client, Cluster, Engine, Limits, PoisonBatchError
@@ -189,6 +190,9 @@ def record(version: str) -> None:
         if version not in record_weekly.EARLIER:
             record_weekly.record_weekly()
             stored += record_weekly.STORED
+        if version not in record_searches.EARLIER:
+            record_searches.record_searches()
+            stored += record_searches.STORED
         with tarfile.open(RELEASES / f"{version}.tar.gz", "x:gz") as archive:
             for name in stored:
                 archive.add(name, filter=lambda entry: None if entry.name.endswith(TRANSIENT) else entry)
