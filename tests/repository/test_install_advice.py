@@ -10,7 +10,6 @@ import pytest
 from packaging.requirements import Requirement
 
 from pubsub_cluster.base import extras
-from pubsub_cluster.system.platforms import ALSO_REQUIRED
 
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -29,7 +28,7 @@ def expanded(requirements):
 
 
 def test_tables_equal_pyproject():
-    assert set(expanded(PROJECT["dependencies"])) == {*extras.REQUIRED, *ALSO_REQUIRED}
+    assert set(expanded(PROJECT["dependencies"])) == set(extras.REQUIRED)
     for_users = DECLARED.keys() - {"dev", "docs", "integration"}
     assert {name: tuple(expanded(DECLARED[name])) for name in for_users} == extras.EXTRAS
 
