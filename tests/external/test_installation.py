@@ -109,7 +109,7 @@ def test_an_upgrade_with_the_wheel_continues_a_keyed_stream(tmp_path):
         options = ["--key", "room", "--order-by", "time", "--notify-cleared"]
         run(command, *stream_command(tmp_path, has_rules=True), *options, folder=tmp_path)
         rows = pq.read_table(tmp_path / "output").to_pylist()
-        return sorted((int(row["event_id"]), row["state"]) for row in rows)
+        return sorted((int(row["event_id"]), row["state"]) for row in rows if row["outcome"] == "match")
 
     (tmp_path / "events").mkdir()
     (tmp_path / "rules.ndjson").write_text(json.dumps(WARM))
