@@ -161,9 +161,11 @@ class Run:
         figures |= self._lap()
 
         for at, (count, event) in enumerate(zip(counts, self._plan.events(name), strict=False)):
-            if len(users := notified.get(event["id"], [])) != count:
+            # The queue leaves out what a rule no longer finds, if it is edited while its notification waits.
+            missing_count = count - len(users := notified.get(event["id"], []))
+            if not 0 <= missing_count <= len(forms):
                 raise WrongAnswer(f"{event} had {count} matches, but the queue notified {users}")
-            if at % max(1, len(counts) // CHECKED_EVENTS) == 0:
+            if missing_count or at % max(1, len(counts) // CHECKED_EVENTS) == 0:
                 self._oracle.check(event, users, ignored=forms)
         for user in list(forms)[:: -max(1, len(forms) // CHECKED_EDITS)]:
             self._edited += self._oracle.forms[user], forms[user]
