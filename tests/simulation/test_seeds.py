@@ -80,6 +80,11 @@ def test_a_refused_large_batch_is_not_written_again_after_another_one_was_stored
     assert checked(708981)["full queue"]
 
 
+@pytest.mark.long
+def test_an_alert_expires_in_the_pass_that_drops_its_kept_event():
+    assert checked(755599839)["expired key"]
+
+
 def test_a_seed_repeats_every_event_at_the_same_time():
     def events(seed):
         found = []

@@ -110,6 +110,7 @@ class Expiry:
 
     def _is_needed(self, is_removed: RemovedTest, alerts: Alerts) -> Mask:
         policies, now = self._alert_state.policies, self._alert_state.now()
+        alerts = without_updates(self._alert_state, alerts)  # a kept event may be all that matters of one
         is_needed = policies.select(matters, alerts, now) & ~self._give_way(alerts)
         # No event reaches the open alarms from before a change of the key, so they must expire after all.
         is_old = alerts.seen + policies.column("ttl_s")[policies.slots(alerts.queue)] < seconds_of(now.at_us)
