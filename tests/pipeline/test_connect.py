@@ -124,5 +124,6 @@ def test_command_runs_under_spark_submit(tmp_path: Path) -> None:
         capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr[-2_000:]
-    assert json.loads(done.stdout)["matches"] == len(MATCHED)
+    # spark-submit merges the standard error, with PySpark's warnings, into the output.
+    assert json.loads(done.stdout.splitlines()[-1])["matches"] == len(MATCHED)
     assert matched(tmp_path / "matches" / "outcome=match") == MATCHED

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +17,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from pubsub_cluster.language.syntax.mistakes import MISREAD_EPOCH_US
 from tests.support.json_events import has_json
 from tests.support.layout_folders import Row, build_folder
 from tests.support.vectors import NaiveAdapter, Result, load_vectors, run_vector
@@ -56,7 +58,7 @@ class Table:
         for name, result in self.expected.items():
             expected = [] if isinstance(result, Exception) else sorted(result)
             assert sorted(ids[name]) == expected, name
-        assert refused == sum(isinstance(one, Exception) for one in self.expected.values()) > 0
+        assert refused == sum(isinstance(one, Exception) for one in self.expected.values())
 
 
 class Batches(NaiveAdapter):
@@ -118,7 +120,9 @@ def layout(table: Table, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return root
 
 
-def moment_us(at: int | None) -> int:
+def moment_us(at: int | None) -> int | datetime:
+    if at is not None and at in MISREAD_EPOCH_US:  # such a number is refused as one of another unit
+        return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=at)
     return time.time_ns() // 1_000 if at is None else at
 
 

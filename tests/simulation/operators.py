@@ -87,6 +87,7 @@ class Operator(User):
         await calls._queue_request("suspend", "hook")
         await calls.queue_resume_all()
         await self.world.next_burst()
+        await calls._queue_request("count", "hook")
         await calls.queue_delete("hook")
 
     async def _rebuild(self):
