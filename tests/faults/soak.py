@@ -15,7 +15,9 @@ import sys
 import threading
 import time
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
+from statistics import median
 from unittest import mock
 
 import psutil
@@ -29,6 +31,7 @@ TIMEOUT_S = 10.0  # the clients' default
 FAULT_GAP_S, SAMPLE_S = 15.0, 0.5
 GROWTH_MAX, SLACK_MIB = 1.1, 16  # the slack is for a compaction that only one third has sampled
 MANIFEST = Path(__file__).parents[2] / "deploy" / "kubernetes.yaml"
+type Samples = list[list[Counter[str]]]  # the sizes in MiB, in each third of the run
 
 
 def limits_mib() -> dict[str, int]:
@@ -60,14 +63,23 @@ def sizes_mib(pid: int, cluster_id: str, data_dir: Path) -> Counter[str]:
     return sizes
 
 
-def growth(peaks: list[Counter[str]]) -> list[str]:
-    """Return what has not levelled off, given the peaks of each third."""
-    if not all(peaks):
-        return ["a third of the run has no sample"]
+def by_third(samples: Samples, summary: Callable[[list[float]], float]) -> list[Counter[str]]:
+    """Return a summary of each size in each third."""
     return [
-        f"{name} grew from {before:.0f} to {peaks[2][name]:.0f} MiB"
-        for name, before in peaks[1].items()
-        if peaks[2][name] > GROWTH_MAX * before + SLACK_MIB
+        Counter({name: summary([one[name] for one in own]) for name in own[0]} if own else {})
+        for own in samples
+    ]
+
+
+def growth(samples: Samples) -> list[str]:
+    """Return what has not levelled off. Peaks would depend on which builds and forks happen to coincide."""
+    if not all(samples):
+        return ["a third of the run has no sample"]
+    _, before, after = by_third(samples, median)
+    return [
+        f"{name} grew from {before[name]:.0f} to {after[name]:.0f} MiB"
+        for name in before
+        if after[name] > GROWTH_MAX * before[name] + SLACK_MIB
     ]
 
 
@@ -79,8 +91,8 @@ def longest_wait_s(waits: list[tuple[float, float]], restarts: list[tuple[float,
     )
 
 
-def disturb(running: queue_faults.Run, seconds: float, alert_count: int, peaks: list[Counter[str]]) -> None:
-    """Inject faults beside the loud tenant, and fill in `peaks`."""
+def disturb(running: queue_faults.Run, seconds: float, alert_count: int, samples: Samples) -> None:
+    """Inject faults beside the loud tenant, and fill in `samples`."""
     outcome, client, restarts = running.outcome, running.client, []
     for owner in queue_faults.REJECTED_OWNERS:  # their backlog would rightly grow for ever
         client.unsubscribe_owner(owner, discard=True)
@@ -93,9 +105,8 @@ def disturb(running: queue_faults.Run, seconds: float, alert_count: int, peaks: 
     def sample() -> None:
         while not loud.stopping.wait(SAMPLE_S):
             with contextlib.suppress(psutil.Error, OSError):  # a process was just killed
-                peaks[min(third(), 2)] |= sizes_mib(
-                    status["pid"], status["cluster_id"], running.base / "data"
-                )
+                sizes = sizes_mib(status["pid"], status["cluster_id"], running.base / "data")
+                samples[min(third(), 2)].append(sizes)
 
     threads = loud, threading.Thread(target=sample, daemon=True)
     for thread in threads:
@@ -125,17 +136,17 @@ def disturb(running: queue_faults.Run, seconds: float, alert_count: int, peaks: 
     outcome.counts["ms of the quiet tenant's longest wait"] = round(1_000 * waited_s)
 
 
-def run(seed: int, seconds: float, alert_count: int) -> tuple[Outcome, list[Counter[str]]]:
-    """Return what was lost or exceeded a limit, and the peaks of each third."""
-    peaks = [Counter(), Counter(), Counter()]
+def run(seed: int, seconds: float, alert_count: int) -> tuple[Outcome, Samples]:
+    """Return what was lost or exceeded a limit, and the samples."""
+    samples = [[], [], []]
     with mock.patch.object(Publisher, "PAUSE_S_MAX", 0.3):
         outcome = queue_faults.checked(
-            "soak", seed, lambda running: disturb(running, seconds, alert_count, peaks)
+            "soak", seed, lambda running: disturb(running, seconds, alert_count, samples)
         )
     for name, limit in limits_mib().items():
-        if (peak := max(one[name] for one in peaks)) > limit:
+        if (peak := max(one[name] for one in by_third(samples, max))) > limit:
             outcome.violations.append(f"{name} reached {peak:.0f} MiB; the limit is {limit}")
-    return outcome, peaks
+    return outcome, samples
 
 
 def main() -> int:
@@ -152,13 +163,14 @@ def main() -> int:
         if subprocess.run([*confined, "true"], check=False).returncode:
             parser.error("this host allows no private /dev/shm; pass --host-shm")
         os.execvp("unshare", [*confined, sys.executable, *sys.argv, "--host-shm"])
-    outcome, peaks = run(options.seed, 60 * options.minutes, options.alerts)
-    outcome.violations += growth(peaks)
+    outcome, samples = run(options.seed, 60 * options.minutes, options.alerts)
+    outcome.violations += growth(samples)
     if outcome.counts["ms of the quiet tenant's longest wait"] >= 1_000 * TIMEOUT_S:
         outcome.violations.append("the quiet tenant would have had a timeout")
     print(outcome.line())
-    for name in peaks[0]:
-        print(f"peak MiB of {name} in each third:", *(f"{one[name]:.0f}" for one in peaks))
+    for what, thirds in ("peak", by_third(samples, max)), ("median", by_third(samples, median)):
+        for name in thirds[0]:
+            print(f"{what} MiB of {name} in each third:", *(f"{one[name]:.0f}" for one in thirds))
     return outcome.status()
 
 

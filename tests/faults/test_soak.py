@@ -11,15 +11,16 @@ import soak
 @pytest.mark.cluster
 def test_neither_tenant_loses_a_notification(monkeypatch):
     monkeypatch.setattr("loud_tenant.REFRESHES", 2)
-    outcome, peaks = soak.run(seed=1, seconds=8, alert_count=100)
+    outcome, samples = soak.run(seed=1, seconds=8, alert_count=100)
     assert not outcome.violations
     assert all(outcome.counts[name] for name in ("received", "large batches", "refreshes", "backups"))
-    assert all(sum(peaks, Counter())[name] for name in ("memory", "/dev/shm", "disk"))
+    assert all(sum(soak.by_third(samples, max), Counter())[name] for name in ("memory", "/dev/shm", "disk"))
 
 
-def test_steady_growth_is_found():
-    peaks = [Counter(disk=100 * third, memory=500) for third in (1, 2, 3)]
-    assert soak.growth(peaks) == ["disk grew from 200 to 300 MiB"]
+def test_steady_growth_is_found_and_a_spike_is_not():
+    samples = [[Counter(disk=100 * third, memory=500)] * 3 for third in (1, 2, 3)]
+    samples[2].append(Counter(disk=300, memory=900))
+    assert soak.growth(samples) == ["disk grew from 200 to 300 MiB"]
 
 
 def test_a_restart_excuses_only_its_own_time():
