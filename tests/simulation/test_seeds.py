@@ -33,18 +33,18 @@ NOTICED = {
     "no-final-checkpoint": 36,
     "failed-checkpoint-forgotten": 5,
     "newest-kept-after-failure": 159,
-    "kept-event-deleted": 3,
+    "kept-event-deleted": 4,
     "once-ended-by-edit": 20,
     "digest-not-updated": 0,
     "illegal-state": 0,
     "no-renumbering": 11,
     "receiver-backlog-not-moved": 11,
     "old-connection-served": 2,
-    "lease-out-of-turn": 3,
+    "lease-out-of-turn": 9,
     "unchanged-alert-overlooked": 19,
     "withdrawn-by-one-bucket": 11,
     "cooldown-lets-go": 27,
-    "leased-not-withdrawn": 3,
+    "leased-not-withdrawn": 12,
 }
 
 
