@@ -111,13 +111,13 @@ def test_a_failing_webhook_over_https_is_tried_again_and_gets_a_new_secret(
         expect(page.get_by_text("1 queued, 1 acknowledged")).to_be_visible()
 
 
-def test_a_queue_with_only_dead_letters_is_failing_and_they_age(page, visit, client, expect):
+def test_a_queue_with_only_dead_letters_says_so_and_they_age(page, visit, client, expect):
     client.queue_put("mail", attempts_max=1)
     client.subscribe("n > 0")
     client.publish({"n": 1})
     client.queue_nack("mail", client.queue_receive("mail"), error="refused")
     visit("Queues")
-    expect(page.get_by_role("row", name="mail")).to_contain_text("Failing")
+    expect(page.get_by_role("row", name="mail")).to_contain_text("Dead letters")
     page.get_by_role("button", name="mail").click()
     age = page.locator(".short .age")
     expect(age).not_to_have_text(age.inner_text())
