@@ -260,18 +260,23 @@ def test_a_killed_or_frozen_worker_is_replaced(name):
 
 def test_a_slow_batch_ends_at_its_deadline_or_with_its_worker():
     slow = [{"t": "".join(random.Random(1).choices("abcdefghijklmnopqrstuvwxyz", k=1_000_000))}]
-    with Cluster(workers=1, batch_deadline_s=2.0, self_check_rows=0) as cluster, cluster.client() as client:
+    with (
+        Cluster(workers=1, batch_deadline_s=2.0, self_check_rows=0) as cluster,
+        cluster.client(timeout_s=RUN_S_MAX) as client,
+    ):
         client.subscribe('t MATCHES "[a-m][a-z]{1000}[a-z]{1000}[a-z]{1000}[0-9]"')
         with pytest.raises(LimitError, match="deadline"):
             client.publish(slow)
         [worker] = cluster.pids()["workers"]
-        client.publish_soon(slow)
+        pending = client.publish_soon(slow)
         wait_until(lambda: family(worker), "the worker forks")
         [fork] = family(worker)
         wait_until(lambda: sum(fork.cpu_times()[:2]) > 0.2, "the fork is matching")
         cluster.kill()
         wait_until_gone([fork])
         cluster.start()
+        with pytest.raises(LimitError, match="deadline"):  # it has been sent again
+            pending.result()
 
 
 def test_swap_resize_shared_index_and_backups(tmp_data_dir):

@@ -16,6 +16,8 @@ import socket
 import sys
 import threading
 import types
+import weakref
+from typing import ClassVar
 
 FOLDER = os.environ["IMITATED_MAC"]
 INFINITY, OPEN_MAX, PAGE_BYTES = 2**63 - 1, 10_240, 16_384
@@ -67,10 +69,18 @@ Kevent = collections.namedtuple("Kevent", "ident filter flags")
 
 class Kqueue:
     poll_count = 0
+    live: ClassVar = weakref.WeakSet()
 
     def __init__(self):
         self._epoll = real.epoll()
         self.fileno, self.close = self._epoll.fileno, self._epoll.close
+        self.live.add(self)
+
+    @classmethod
+    def close_all(cls):
+        """A fork does not inherit a kqueue, so CPython marks each as closed there."""
+        for one in list(cls.live):
+            one.close()
 
     closed = property(lambda self: self._epoll.closed)
 
@@ -85,6 +95,9 @@ class Kqueue:
             return []
         Kqueue.poll_count += 1
         return [Kevent(one, select.KQ_FILTER_READ, 0) for one, _ in self._epoll.poll(timeout_s, count_max)]
+
+
+os.register_at_fork(after_in_child=Kqueue.close_all)
 
 
 class Poll:
