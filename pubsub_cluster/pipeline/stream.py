@@ -44,7 +44,7 @@ from pubsub_cluster.pipeline.streaming.files import FILE_NAMES, JSON_COLUMN, Wat
 from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arriving_messages
 from pubsub_cluster.pipeline.streaming.kafka import is_kafka
 from pubsub_cluster.pipeline.streaming.order import Order, order_of
-from pubsub_cluster.pipeline.streaming.ownership import query_id
+from pubsub_cluster.pipeline.streaming.ownership import has_begun, query_id
 from pubsub_cluster.pipeline.streaming.query import ClosingQuery, stream_metrics
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR
 from pubsub_cluster.pipeline.streaming.resuming import (
@@ -209,7 +209,7 @@ def match_stream(
     if files is not None:
         check_keep_all(keep, files.format)
     spark, inputs = events.sparkSession, [*inputs_of(events), *rule_paths(rules)]
-    if not query_id(locate_table(checkpoint, spark)):  # a checkpoint continues with the columns that it has
+    if not has_begun(locate_table(checkpoint, spark)):  # a checkpoint continues with the columns that it has
         check_rule_columns(rules, spark, ids, owners)
     ids = ids is None or ids
     order, keyed = order_of(events) if files is None else Order.NONE, None

@@ -53,7 +53,7 @@ from pubsub_cluster.pipeline.storage.files import (
 )
 from pubsub_cluster.pipeline.storage.layouts import select_layers
 from pubsub_cluster.pipeline.streaming.order import Order, partition_of
-from pubsub_cluster.pipeline.streaming.ownership import query_id
+from pubsub_cluster.pipeline.streaming.ownership import has_begun
 from pubsub_cluster.pipeline.streaming.records import RECORDS_DIR, BatchRecord, read_batch
 from pubsub_cluster.protocol.queues import QueueSettings
 
@@ -156,7 +156,7 @@ class StreamClock(NamedTuple):
         try:
             return cls(**load_json(checkpoint / RECORDS_DIR / _FILE))
         except FileNotFoundError:
-            return cls(False, "UTC") if query_id(checkpoint) else cls(True, session_zone)
+            return cls(False, "UTC") if has_begun(checkpoint) else cls(True, session_zone)
 
     def store(self, checkpoint: Location) -> None:
         """Call this before the stream's first micro-batch."""

@@ -55,6 +55,11 @@ def query_id(checkpoint: Location) -> str:
         ) from None
 
 
+def has_begun(checkpoint: Location) -> bool:
+    """Return whether a checkpoint has a micro-batch. Before that, a power loss may have torn its id."""
+    return highest_number(checkpoint / "offsets", r"(\d+)") >= 0
+
+
 def _is_claimed(output: Location, checkpoint: Location) -> bool:
     """Return whether the output names this checkpoint's query; raise if it belongs to another."""
     owner = ""

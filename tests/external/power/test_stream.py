@@ -117,6 +117,16 @@ def test_a_streams_life(spark, tmp_path, kind, sample_size):
     check_each(disk.images(sample_size), stream.root, stream.check_start)
 
 
+@pytest.mark.parametrize("kind", ["keyed", "plain"])
+def test_a_start_after_the_querys_id_was_torn(spark, tmp_path, kind):
+    stream = Stream(spark, tmp_path, kind)
+    stream.checkpoint.mkdir(parents=True)
+    (stream.checkpoint / "metadata").touch()
+    stream.arrive(0)
+    stream.start(once=True).awaitTermination()
+    stream.check_output(1)
+
+
 def test_a_start_on_a_fresh_copy(spark, tmp_path):
     stream = Stream(spark, tmp_path, "keyed")
     stream.run(BATCH_COUNT)
