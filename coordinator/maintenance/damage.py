@@ -126,7 +126,7 @@ def find_damage(data_dir: Path, may_skip_alerts: bool = False, may_stop: bool = 
 
 def _check_change_log(data_dir: Path, report: DamageReport) -> None:
     file = check_change_log(data_dir, "full")
-    with file.peeking() as connection:
+    with file.peeking() as connection, _doubting_sizes(connection):
         for row in scan_rows(connection):
             if isinstance(row, Damage):
                 report.add("change_log", f"{file.path.name}: {row.description}")
@@ -143,6 +143,7 @@ def _check_outbox(
         return
     with (
         check_outbox(data_dir, "full").peeking() as connection,
+        _doubting_sizes(connection),
         _sparing_disk(connection, data_dir, report) if may_stop else contextlib.nullcontext(),
     ):
         connection.execute("BEGIN")  # the counts and the rows must be of one moment
@@ -180,6 +181,16 @@ def _check_outbox(
 
 
 @contextlib.contextmanager
+def _doubting_sizes(connection: sqlite3.Connection) -> Iterator[None]:
+    """Tell a real lack of memory from a damaged row, whose size can be more than SQLite will allocate."""
+    try:
+        yield
+    except MemoryError:
+        check_structure(connection)
+        raise
+
+
+@contextlib.contextmanager
 def _sparing_disk(connection: sqlite3.Connection, data_dir: Path, report: DamageReport) -> Iterator[None]:
     """End the block once the write-ahead log, which grows during a read, has taken half of the free space."""
     wal, reserve = data_dir / f"{OUTBOX_FILE}-wal", Reserve(data_dir)
@@ -201,7 +212,8 @@ def _damaged_alerts(
     count = sum(one is None for one in scan_log(connection, state.pairs))
     try:
         if "alerts" in table_definitions(connection):
-            damaged_count, report.alert_repair = reading.check(connection, state.alerts)
+            with _doubting_sizes(connection):
+                damaged_count, report.alert_repair = reading.check(connection, state.alerts)
             count += damaged_count
         return count
     except SQLITE_ERRORS as error:

@@ -3,11 +3,13 @@
 import sqlite3
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.queues.store.state import reading
 from tests.faults import damage
 from tests.support.clusters import wait_until
 
@@ -22,6 +24,24 @@ def test_no_damage_goes_unnoticed(tmp_path: Path) -> None:
     assert not failures
     assert {outcome for _, outcome in outcomes} == set(damage.GOOD)
     assert len({name for name, _ in outcomes}) == 14, "every kind of file"
+
+
+def test_a_lack_of_memory_is_damage_if_a_row_claims_gigabytes(tmp_path, monkeypatch):
+    """Which damaged sizes SQLite tries to allocate depends on its version, so the test supplies the error."""
+    path = damage.build(tmp_path)[1] / "outbox.sqlite"
+    monkeypatch.setattr(reading, "check", Mock(side_effect=MemoryError))
+    with pytest.raises(MemoryError):
+        damage.find_damage(path.parent)
+    with closing(sqlite3.connect(path)) as connection:
+        [[page]] = connection.execute("SELECT rootpage FROM sqlite_master WHERE name = 'alert_keys'")
+    data, start = bytearray(path.read_bytes()), (page - 1) * damage.PAGE_SIZE_BYTES
+    while data[start] == 2:  # an inner page of an index, which names its last child
+        start = (int.from_bytes(data[start + 8 : start + 12]) - 1) * damage.PAGE_SIZE_BYTES
+    row = start + int.from_bytes(data[start + 10 : start + 12])  # the second, which begins with its size
+    data[row : row + 5] = b"\x87\xff\xff\xff\x7f"
+    path.write_bytes(data)
+    report = damage.find_damage(path.parent)
+    assert report.outbox and report.alert_repair
 
 
 @pytest.mark.cluster
