@@ -15,6 +15,7 @@ from pubsub_cluster.protocol import messages as protocol
 from pubsub_cluster.protocol import multipart as together
 from pubsub_cluster.protocol import paths
 from pubsub_cluster.protocol.batch.validation import COLUMN_TYPES, FORMATS
+from tests.support import manual
 from tests.support.fake_cluster import FakeCluster
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "protocol.md").read_text()
@@ -64,12 +65,11 @@ def test_ops_and_their_fields_match_the_code() -> None:
 
 
 def test_item_fields_match_the_code() -> None:
-    rows = table(section("### subscribe, update, unsubscribe"))
-    listed = {name for row in rows for name in names(row[0])}
+    rows = table(manual.section("semantics", "Fields of a subscription"))
+    listed = {name for row in rows for name in names(row[0])} - {"dialect"}
     subscribe, update = protocol.SUBSCRIBE_ITEM_FIELDS, protocol.UPDATE_ITEM_FIELDS
-    assert listed - {"if_revision"} == subscribe.required | subscribe.optional
-    allowed = {name for row in rows if "not allowed" not in row[2] for name in names(row[0])}
-    assert allowed == update.required | update.optional
+    assert listed == subscribe.required | subscribe.optional
+    assert listed - {"owner"} | {"if_revision"} == update.required | update.optional
 
 
 def test_push_fields_match_the_code() -> None:
